@@ -135,14 +135,14 @@ MUTATIONS = [
     Mutation(
         "a-deregistered-znode-stays-away",
         "coordinator/catalog/writing/mirror.py",
-        "deregistered.mod_revision > source.mod_revision",
+        "state.mod_revision > source.mod_revision",
         "False",
         "tests/unit/gateways/zookeeper/test_instances.py",
     ),
     Mutation(
         "a-new-lease-ends-a-drain",
         "coordinator/catalog/writing/mirror.py",
-        "uncertain=not (certain or layout.start_of)",
+        "uncertain=uncertain",
         "uncertain=False",
         "tests/unit/gateways/etcd/test_registries.py",
     ),

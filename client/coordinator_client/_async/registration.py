@@ -18,7 +18,7 @@ import logging
 import math
 import weakref
 from collections.abc import Callable, Iterator, Mapping
-from typing import Self
+from typing import NamedTuple, Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
@@ -93,6 +93,19 @@ class _Status(enum.Enum):
     """Another registration with the same id has replaced this registration."""
     REMOVED = enum.auto()
     """An operator or a health check removed the instance, and it must not be written again; see REMOVALS."""
+
+
+class _Past(NamedTuple):
+    """The traces that a run has left in the cluster. All fields are None for a new run."""
+
+    registration: Registration | None = None
+    """The registration that last wrote the run's keys: the one that writes now, or the one that it updates."""
+    definition: service_reader.StoredValue | None = None
+    """The run's last definition, unless another program has replaced it."""
+    state: service_reader.InstanceState | None = None
+    """The run's last state, if it is known and may be kept."""
+    removal: Cause | None = None
+    """The cause of a removal that the registration must not undo."""
 
 
 class Registration(Opening):
@@ -634,27 +647,10 @@ class Registration(Opening):
         if definition and not first and not self._may_replace(definition, state, session):
             self._note_replaced(definition, revision)
             return True
-        previous: service_reader.StoredValue | None
-        same_run: Registration | None
-        if definition is not None and definition.session == session.id:
-            same_run, previous = self, definition
-            self._rank = self._rank or runs.rank_of(definition)
-            last = runs.state_kept(state.value, None) if state else service_reader.InstanceState()
-        elif (same_run := self._predecessor if first else self) is not None:
-            restored = session.cluster_id != same_run._cluster_id
-            run = None if restored else await same_run._recall()
-            if run is not None and not first and (cause := _removal(run, session)) is not None:
-                self._note_removed(cause)
-                return True
-            is_own = run is None and (definition is None or same_run._is_equal(definition.value))
-            last = runs.state_kept(
-                state.value if state and is_own else None, run, restored=restored
-            )
-            previous = definition if is_own else None
-            if run is not None and not run.was_replaced:
-                previous = run.definition.kv
-        else:
-            last = previous = None
+        past = await self._find_past(definition, state, session, first=first)
+        if past.removal is not None:
+            self._note_removed(past.removal)
+            return True
         if self._predecessor is not None:
             # The registration that is being updated will see that this session has taken over its instance. It must not
             # warn that another program has taken its id.
@@ -665,35 +661,77 @@ class Registration(Opening):
         )
         txn.then(
             Put(self._definition_key, runs.with_rank(self._definition, self._rank), session),
-            Put(self._state_key, self._state_to_write(wanted, last, same_run).to_json(), session),
+            Put(
+                self._state_key,
+                self._state_to_write(wanted, past.state, past.registration).to_json(),
+                session,
+            ),
         )
-        self._change_results(txn, found, previous, session)
+        self._change_results(txn, found, past.definition, session)
+        written_at = await self._commit(txn)
+        if written_at is None:
+            return False
+        self._note_definition_written(definition, session, written_at)
+        if not self._note_state_written(wanted):
+            return False
+        self._note_listed(session, written_at)
+        return True
+
+    async def _find_past(
+        self, definition: KeyValue | None, state: KeyValue | None, session: Session, *, first: bool
+    ) -> _Past:
+        """Finds this run's last definition and state, in the current keys or else in their history.
+
+        `first` is true if this registration has not written the keys yet.
+        """
+        if definition is not None and definition.session == session.id:
+            self._rank = self._rank or runs.rank_of(definition)
+            last = runs.state_kept(state.value, None) if state else service_reader.InstanceState()
+            return _Past(self, definition, last)
+        writer = self._predecessor if first else self
+        if writer is None:
+            return _Past()
+        restored = session.cluster_id != writer._cluster_id
+        run = None if restored else await writer._recall()
+        if run is None:
+            # Without history, only the current keys are left, and they may be those of another program.
+            if definition is not None and not writer._is_equal(definition.value):
+                definition = state = None
+            last = runs.state_kept(state.value if state else None, None, restored=restored)
+            return _Past(writer, definition, last)
+        if not first and (cause := _removal(run, session)) is not None:
+            return _Past(removal=cause)
+        last_definition = None if run.was_replaced else run.definition.kv
+        return _Past(writer, last_definition, runs.state_kept(None, run))
+
+    async def _commit(self, txn: Txn) -> int | None:
+        """Commits the transaction of `_write`. Returns its revision, or None if the write must be tried again."""
         try:
             result = await txn.commit()
         except errors.PermissionDenied:
             if not self._result_keys():
                 raise
             self._may_change_results = False
-            return False
+            return None
         except errors.OutcomeUnknown:
-            return False
-        if not result.succeeded:
-            return False
-        revision, self._cluster_id = result.revision, session.cluster_id
+            return None
+        return result.revision if result.succeeded else None
+
+    def _note_definition_written(
+        self, replaced: KeyValue | None, session: Session, revision: int
+    ) -> None:
+        """Records a successful write. `replaced` is the definition that the write has overwritten, if any."""
+        self._cluster_id = session.cluster_id
         self._rank = self._rank or revision
         self._take_reporters()
         _last_written[self._connection, self._definition_key] = self
         with self._mutex:
             self._instance = changed(
                 self._instance,
-                create_revision=revision if definition is None else definition.create_revision,
+                create_revision=revision if replaced is None else replaced.create_revision,
                 mod_revision=revision,
                 session=session.id,
             )
-        if not self._note_state_written(wanted):
-            return False
-        self._note_listed(session, revision)
-        return True
 
     def _new_txn(self) -> Txn:
         # Repeating these transactions is harmless. So they are not numbered writes (writes that the cluster

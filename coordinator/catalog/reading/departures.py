@@ -74,6 +74,14 @@ class _Series(NamedTuple):
     """The service's name as it was spelled in the last instance's registration; empty while an instance is left."""
 
 
+class _Removal(NamedTuple):
+    """The removal of one instance."""
+
+    id: str
+    definition: KeyValue
+    cause: Cause
+
+
 def _fault_of(cause: Cause, status: str) -> Fault | None:
     """Returns how a removed instance failed; None if it left in an orderly way. `status` is its last status."""
     if status in OPERATORS_STATUSES:
@@ -108,7 +116,7 @@ class Departures:
 
     def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
         """Processes the events of one revision. The catalog's `Index` must have applied them already."""
-        removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
+        removed: dict[str, list[_Removal]] = {}
         states: dict[tuple[str, str], InstanceState] = {}
         time_ms = author_and_time(stamp)[1]
         for event in events:
@@ -117,7 +125,7 @@ class Departures:
             name, kind, id = parts
             if event.kv is None and event.prev is not None:
                 if kind == DEFINITIONS:
-                    removed.setdefault(name, []).append((id, event.prev, event.cause))
+                    removed.setdefault(name, []).append(_Removal(id, event.prev, event.cause))
                 elif kind == STATES:
                     states[name, id] = parse_state(event.prev.value)
             elif kind == DEFINITIONS and name in self._series:
@@ -131,24 +139,36 @@ class Departures:
                 if moved and self._has_instances(name) and parse_state(event.kv.value).guarded:
                     self._count(name, revision, time_ms, [], delayed=False)
         for name in sorted(removed):
-            faults = [
-                _fault_of(cause, states.get((name, id), PASSING).status)
-                for id, _, cause in removed[name]
-            ]
-            delayed = any(states.get((name, id), PASSING).guarded for id, _, _ in removed[name])
-            series = self._count(name, revision, time_ms, faults, delayed=delayed)
-            self.deaths.pop(name, None)
-            if self._has_instances(name):
-                continue
-            parsed = (parse_instance(name, id, kv, PASSING) for id, kv, _ in removed[name])
-            if (last := next(filter(None, parsed), None)) is None:
-                continue
-            self._series[name] = series._replace(name=last.name)
-            if series.cause is not None and (any(faults) or series.failed > series.orderly):
-                owner = zlib.crc32(author_and_time(removed[name][-1][1].stamp)[0].encode())
-                self.deaths[name] = Death(
-                    revision, series.time_ms, series.cause, series.failed, owner, last.name
-                )
+            last_states = [states.get((name, each.id), PASSING) for each in removed[name]]
+            self._note_removals(name, revision, time_ms, removed[name], last_states)
+
+    def _note_removals(
+        self,
+        name: str,
+        revision: int,
+        time_ms: int,
+        removals: list[_Removal],
+        last_states: list[InstanceState],
+    ) -> None:
+        """Counts the instances that left a service in one revision, and decides whether the service has died."""
+        faults = [
+            _fault_of(each.cause, state.status)
+            for each, state in zip(removals, last_states, strict=True)
+        ]
+        delayed = any(state.guarded for state in last_states)
+        series = self._count(name, revision, time_ms, faults, delayed=delayed)
+        self.deaths.pop(name, None)
+        if self._has_instances(name):
+            return
+        parsed = (parse_instance(name, each.id, each.definition, PASSING) for each in removals)
+        if (last := next(filter(None, parsed), None)) is None:
+            return
+        self._series[name] = series._replace(name=last.name)
+        if series.cause is not None and (any(faults) or series.failed > series.orderly):
+            owner = zlib.crc32(author_and_time(removals[-1].definition.stamp)[0].encode())
+            self.deaths[name] = Death(
+                revision, series.time_ms, series.cause, series.failed, owner, last.name
+            )
 
     def _count(
         self, name: str, revision: int, time_ms: int, faults: list[Fault | None], *, delayed: bool

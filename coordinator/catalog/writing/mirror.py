@@ -57,10 +57,29 @@ This marker stops the source from being copied again. History also shows the der
 compaction.
 """
 
-_Keys = tuple[bytes, bytes]
-"""The keys of an instance's definition and state."""
-
 log = structlog.get_logger()
+
+
+class _Keys(NamedTuple):
+    """The keys of an instance's definition and state."""
+
+    definition: bytes
+    state: bytes
+
+
+class _Inheritance(msgspec.Struct):
+    """The facts that a new copy takes over from an earlier copy with the same id."""
+
+    same_source: bool = False
+    """Whether both copies have one source, which was neither deleted nor moved to another session in between."""
+    state_from: runs.Memory | None = None
+    """The run whose state the new copy may keep."""
+    rank: int = 0
+    """The revision at which the run first registered, or 0 for a new run.
+
+    Among runs with the same id, the highest rank wins (`runs.rank_of`). A returning run keeps its rank, because it
+    would otherwise outrank a program that started after it.
+    """
 
 
 class Layout(NamedTuple):
@@ -196,14 +215,14 @@ class Mirror:
             await self._update_all(self._refused)
 
     def _track(self, source: bytes, keys: _Keys) -> None:
-        self._sources.setdefault(keys[0], {})[source] = None
+        self._sources.setdefault(keys.definition, {})[source] = None
         self._copies.setdefault(source, {})[keys] = None
         self._has_sources.set()
 
     def _forget(self, source: bytes, keys: _Keys) -> None:
-        del self._sources[keys[0]][source], self._copies[source][keys]
-        if not self._sources[keys[0]]:
-            del self._sources[keys[0]]
+        del self._sources[keys.definition][source], self._copies[source][keys]
+        if not self._sources[keys.definition]:
+            del self._sources[keys.definition]
         if not self._copies[source]:
             del self._copies[source]
 
@@ -291,7 +310,7 @@ class Mirror:
         Earlier releases left these out for some sources. A copy without its weight would get far fewer calls than the
         newer copies of the same service.
         """
-        old = self._node.state.get(keys[0])
+        old = self._node.state.get(keys.definition)
         if not old or old.session != source.session or self._source_of(old.value) != source.key:
             return None
         stored = parse_object(old.value) or {}
@@ -300,7 +319,7 @@ class Mirror:
         if not (lacks_weight or lacks_version):
             return None
         value = runs.with_rank(wanted.definition(), runs.rank_of(old))
-        return self._if_unchanged(source.key, keys, (Put(keys[0], value, source.session),))
+        return self._if_unchanged(source.key, keys, (Put(keys.definition, value, source.session),))
 
     def _removal_needs_right(self, source: KeyValue | None, keys: _Keys) -> bool:
         """Returns whether the keys of a source's former copy may only be removed with the rights of its last author.
@@ -308,7 +327,7 @@ class Mirror:
         That is so if the source got a new value since the copy was made, without having been deleted in between. It is
         also so for the marker `_DEREGISTERED`, which has no definition. A deleted source needs no right.
         """
-        copy = self._node.state.get(keys[0])
+        copy = self._node.state.get(keys.definition)
         if source is None or copy is None:
             return source is not None
         return source.create_revision < copy.mod_revision < source.mod_revision
@@ -352,7 +371,10 @@ class Mirror:
         """Returns whether `keys`, the keys of an outdated copy of the source `key`, still have to be deleted."""
         old, state = map(self._node.state.get, keys)
         if old is None:
-            return bool(state and state.value == _DEREGISTERED) and len(self._sources[keys[0]]) == 1
+            return (
+                bool(state and state.value == _DEREGISTERED)
+                and len(self._sources[keys.definition]) == 1
+            )
         # If most instances of a service lose their sessions at once, the guard (self-preservation, `guard.py`) keeps
         # them for a while, under a session of its own. Such a copy is not deleted here, but when the guard's session
         # ends.
@@ -366,45 +388,84 @@ class Mirror:
     ) -> tuple[Put, ...]:
         """Returns the writes that bring the copy of a source up to date. `user` is the author of the source."""
         old, state = map(self._node.state.get, keys)
-        if old is not None and not is_guards(self._node.state.session(old.session)):
-            if (holder := self._source_of(old.value)) != source.key:
-                # If two sources have the same id, the newer source is listed. An instance that this mirror did not make
-                # is never replaced.
-                other = self._node.state.get(holder) if holder else None
-                if other is None or other.create_revision >= source.create_revision:
-                    return ()
-            elif old.session == source.session and old.mod_revision > source.mod_revision:
-                # The copy is current. It must not be written again, because an operator may have set its state.
-                return ()
-        deregistered = state if old is None and state and state.value == _DEREGISTERED else None
-        if deregistered is not None and deregistered.mod_revision > source.mod_revision:
+        if old is not None and not self._may_overwrite(old, source):
             return ()
+        if old is None and _is_marked_deregistered(state, source):
+            return ()
+        run = self._earlier_run(layout, source, keys)
+        if (
+            run is not None
+            and _was_deregistered(run)
+            and run.later[0].kv.mod_revision > source.mod_revision
+        ):
+            # An operator has removed the copy of this version of the source, so only the marker is written.
+            return () if old else (Put(keys.state, _DEREGISTERED, source.session),)
+        definition, own_state = registration.puts(self._node, wanted)
+        inherited = self._inheritance(run, user, layout, source, wanted)
+        uncertain = not (inherited.same_source or layout.start_of)
+        new_state = state_kept(None, own_state.value, inherited.state_from, uncertain=uncertain)
+        return (
+            Put(keys.definition, runs.with_rank(definition.value, inherited.rank), source.session),
+            Put(keys.state, new_state, source.session),
+        )
+
+    def _may_overwrite(self, definition: KeyValue, source: KeyValue) -> bool:
+        """Returns whether a new copy of `source` may replace the definition that is stored under its id."""
+        if is_guards(self._node.state.session(definition.session)):
+            return True
+        copied_from = self._source_of(definition.value)
+        if copied_from == source.key:
+            # A current copy must not be written again, because an operator may have set its state.
+            is_current = (
+                definition.session == source.session
+                and definition.mod_revision > source.mod_revision
+            )
+            return not is_current
+        if not copied_from:
+            # An instance that this mirror did not make is never replaced.
+            return False
+        # If two sources have the same id, the newer source is listed.
+        rival = self._node.state.get(copied_from)
+        return rival is not None and rival.create_revision < source.create_revision
+
+    def _earlier_run(self, layout: Layout, source: KeyValue, keys: _Keys) -> runs.Memory | None:
+        """Searches history for the last run that `source` may continue."""
         run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) == source.key)
         if run is None and layout.start_of is None:
             # The source has no copy in history. But in a registry that does not tell runs apart, a program may come
             # back under another key, as go-zero does with each new lease. So an earlier copy with this id may belong to
             # the same run, whichever source it was made from.
             run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) is not None)
-        removal = run.later[0] if run and run.removal == Cause.DEREGISTERED.name else None
-        if removal is not None and removal.kv.mod_revision > source.mod_revision:
-            return () if old else (Put(keys[1], _DEREGISTERED, source.session),)
-        definition, own = registration.puts(self._node, wanted)
-        then = run and self._source_in(run)
-        certain = then is not None and _life_of(then) == _life_of(source)
-        same = False
-        if run and then and (certain or self._is_presumed(run, layout, then, source, user)):
-            same = _is_unchanged(layout, then, wanted, run)
+        return run
+
+    def _inheritance(
+        self,
+        run: runs.Memory | None,
+        user: str,
+        layout: Layout,
+        source: KeyValue,
+        wanted: Registration,
+    ) -> _Inheritance:
+        """Decides what a new copy of `source` takes over from the earlier run `run`."""
+        inherited = _Inheritance()
+        if run is None:
+            return inherited
+        same_run = False
+        earlier_source = self._source_in(run)
+        if earlier_source is not None:
+            inherited.same_source = _life_of(earlier_source) == _life_of(source)
+            if inherited.same_source or self._is_presumed(
+                run, layout, earlier_source, source, user
+            ):
+                same_run = _is_unchanged(layout, earlier_source, wanted, run)
         # A run that an operator has deregistered does not get its former state back. Its last state in history would
         # only be the marker `_DEREGISTERED`, which is not a real state.
-        kept = run if same and removal is None else None
-        value = state_kept(None, own.value, kept, uncertain=not (certain or layout.start_of))
-        # A run's rank is the revision at which it first registered, and among runs with the same id the highest rank
-        # wins (`runs.rank_of`). A run that was listed before keeps its old rank, so that a program that started later
-        # can take the id back from it.
-        listed_before = run and (same or run.definition.kv.mod_revision > source.create_revision)
-        rank = runs.rank_of(run.definition.kv) if run and listed_before else 0
-        ranked = runs.with_rank(definition.value, rank)
-        return Put(keys[0], ranked, source.session), Put(keys[1], value, source.session)
+        if same_run and not _was_deregistered(run):
+            inherited.state_from = run
+        listed_before = same_run or run.definition.kv.mod_revision > source.create_revision
+        if listed_before:
+            inherited.rank = runs.rank_of(run.definition.kv)
+        return inherited
 
     def _source_in(self, run: runs.Memory) -> KeyValue | None:
         """Returns the version of the source from which the last definition of a run was made."""
@@ -412,11 +473,16 @@ class Mirror:
         return past.version_before(self._node, key, run.definition.kv.mod_revision)
 
     def _is_presumed(
-        self, run: runs.Memory, layout: Layout, then: KeyValue, source: KeyValue, user: str
+        self,
+        run: runs.Memory,
+        layout: Layout,
+        earlier_source: KeyValue,
+        source: KeyValue,
+        user: str,
     ) -> bool:
         """Returns whether `source` is presumed to belong to `run`, although it was created again or has a new session.
 
-        `then` is the version of the source from which the last definition of `run` was made.
+        `earlier_source` is the version of the source from which the last definition of `run` was made.
         """
         now_ms = self._node.state.time.time_ms
         if layout.start_of is None:
@@ -424,11 +490,22 @@ class Mirror:
         # After each reconnect, Curator deletes its znode and creates it again. So a delete need not mean that the run
         # has ended.
         presumed = run.is_presumed_for(user, now_ms, deletes=True)
-        return presumed and layout.start_of(then.value) == layout.start_of(source.value)
+        return presumed and layout.start_of(earlier_source.value) == layout.start_of(source.value)
 
 
 def _keys_of(service: str, id: str) -> _Keys:
-    return definition_key(service, id), state_key(service, id)
+    return _Keys(definition_key(service, id), state_key(service, id))
+
+
+def _was_deregistered(run: runs.Memory) -> bool:
+    return run.removal == Cause.DEREGISTERED.name
+
+
+def _is_marked_deregistered(state: KeyValue | None, source: KeyValue) -> bool:
+    """Returns whether a state key has the marker of a deregistration that came after the last write of `source`."""
+    if state is None or state.value != _DEREGISTERED:
+        return False
+    return state.mod_revision > source.mod_revision
 
 
 def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
@@ -436,10 +513,14 @@ def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
     return source.key, source.create_revision, source.session
 
 
-def _is_unchanged(layout: Layout, then: KeyValue, wanted: Registration, run: runs.Memory) -> bool:
-    """Returns whether a program has the same address, port, version and status as when it wrote the source `then`."""
+def _is_unchanged(
+    layout: Layout, earlier_source: KeyValue, wanted: Registration, run: runs.Memory
+) -> bool:
+    """Returns whether a program has the same address, port, version and status as in `earlier_source`."""
     try:
-        before = layout.read(then.key[len(layout.prefix) :].decode(), then.value)
+        before = layout.read(
+            earlier_source.key[len(layout.prefix) :].decode(), earlier_source.value
+        )
     except ValueError:
         return False
     moved = is_successor(run.definition.kv.value, wanted.definition())
