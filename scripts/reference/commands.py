@@ -11,6 +11,7 @@ from coordctl.commands import root
 from coordinator.cli import main
 from coordinator_common.habits import TABLE
 from scripts.reference.markdown import inline, listing, paragraphs, table
+from scripts.reference.settings import SETTINGS
 
 
 def describe_coordctl() -> Iterator[str]:
@@ -49,8 +50,24 @@ def _describe_program(program: click.Group, name: str) -> Iterator[str]:
             for child in _children(context)
         ),
     )
+    migrations = [_options(child) for child in _children(context) if _is_migration(child)]
+    common = [
+        row for rows in migrations[:1] for row in rows if all(row in each for each in migrations)
+    ]
     for child in _children(context):
-        yield from _describe_command(child, 2, shared)
+        if _is_migration(child):
+            yield from _describe_command(child, 2, shared + common)
+            yield "See also [the options of all imports and exports](#options-of-all-imports-and-exports)."
+        else:
+            yield from _describe_command(child, 2, shared)
+    if common:
+        yield "## Options of all imports and exports"
+        yield table(("option", "meaning"), (row for row in common if row not in shared))
+
+
+def _is_migration(context: click.Context) -> bool:
+    """Returns whether a command copies data from or to another system."""
+    return context.command_path.startswith(("coordinator import-", "coordinator export-"))
 
 
 def _describe_command(
@@ -61,7 +78,12 @@ def _describe_command(
     if not isinstance(command, click.Group):
         yield listing(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
     yield paragraphs(command.help)
-    yield table(("option", "meaning"), (row for row in _options(context) if row not in shared))
+    rows = [row for row in _options(context) if row not in shared]
+    if context.command_path == "coordinator serve":
+        flags = {setting.flag for setting in SETTINGS}
+        rows = [row for row in rows if row[0].strip("`").split()[0] not in flags]
+        yield "Each [general setting](settings.md#general) is also an option, such as `--data-dir` for `data_dir`."
+    yield table(("option", "meaning"), rows)
     yield paragraphs(command.epilog)
     for child in _children(context):
         yield from _describe_command(child, level + 1, shared)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,6 +12,8 @@ from scripts.reference.markdown import inline, table
 
 PAGE_TOKEN = "X-Coordinator-Page"
 """Every change takes this header, so the introduction describes it once."""
+INLINE_FIELDS_MAX = 2
+"""An object with at most this many fields is described at its route, if nothing else uses it."""
 
 Document = dict[str, Any]
 
@@ -18,27 +21,58 @@ Document = dict[str, Any]
 def describe(description: str) -> Iterator[str]:
     """Yields the paragraphs; `description` is the reply to /api/v1/openapi.json."""
     document = json.loads(description)
+    schemas = {_name(name): schema for name, schema in document["components"]["schemas"].items()}
+    uses = Counter(_references(document))
+    in_requests: set[str] = set()
+    inlined: set[str] = set()
     yield "## Routes"
     for path, methods in sorted(document["paths"].items()):
         for method, operation in methods.items():
             yield f"### {method.upper()} {path}"
-            yield from _operation(operation)
+            in_requests |= _reachable(operation.get("requestBody", {}), schemas)
+            small = {
+                name: schemas[name]
+                for name in _references(operation)
+                if uses[name] == 1
+                and 0 < len(schemas[name].get("properties", ())) <= INLINE_FIELDS_MAX
+            }
+            inlined.update(small)
+            yield from _operation(operation, small)
     yield "## JSON objects"
-    schemas = {_name(name): schema for name, schema in document["components"]["schemas"].items()}
-    for name, schema in sorted(schemas.items()):
+    yield "Objects of requests mark their required fields. Objects that are only in replies mark their optional fields."
+    for name in sorted(schemas.keys() - inlined):
         yield f"### {name}"
-        yield inline(schema.get("description", ""))
-        required = schema.get("required", ())
+        yield inline(schemas[name].get("description", ""))
         yield table(
-            ("field", "type", "meaning"),
-            (
-                (f"`{field}`", _type(kind), _meaning(kind, field in required))
-                for field, kind in schema.get("properties", {}).items()
-            ),
+            ("field", "type", "meaning"), _fields(schemas[name], request=name in in_requests)
         )
 
 
-def _operation(operation: Document) -> Iterator[str]:
+def _references(part: Document) -> list[str]:
+    """Returns the name of the schema for each reference within a part of the document."""
+    return [_name(path) for path in re.findall(r'"\$ref": "([^"]+)"', json.dumps(part))]
+
+
+def _reachable(part: Document, schemas: Document) -> set[str]:
+    """Returns the names of the schemas that a part of the document uses, directly or through other schemas."""
+    found = _references(part)
+    for name in found:
+        found.extend(set(_references(schemas[name])).difference(found))
+    return set(found)
+
+
+def _fields(schema: Document, *, request: bool) -> Iterator[tuple[str, str, str]]:
+    """Yields the name, the type and the meaning of each field of an object."""
+    for field, kind in schema.get("properties", {}).items():
+        required = field in schema.get("required", ())
+        meaning = _meaning(kind, required and request)
+        if not required and not request:
+            meaning = f"Optional. {meaning}".strip()
+        yield f"`{field}`", _type(kind), meaning
+
+
+def _operation(operation: Document, small: Document) -> Iterator[str]:
+    """Yields the paragraphs about a route. The schemas in `small` are described in place, instead of by a link."""
     yield inline(f"{operation['summary']} {operation.get('description', '')}")
     yield table(
         ("parameter", "in", "type", "meaning"),
@@ -53,9 +87,22 @@ def _operation(operation: Document) -> Iterator[str]:
             if one["name"] != PAGE_TOKEN and (one["in"] != "path" or "description" in one)
         ),
     )
-    body = f"Body: {_content(operation['requestBody'])}. " if "requestBody" in operation else ""
+    if "requestBody" in operation:
+        yield from _message("Body", operation["requestBody"], small, request=True)
     statuses = [status for status in operation["responses"] if status != "default"]
-    yield f"{body}Reply ({', '.join(statuses)}): {_content(operation['responses'][statuses[0]])}."
+    reply = operation["responses"][statuses[0]]
+    yield from _message(f"Reply ({', '.join(statuses)})", reply, small, request=False)
+
+
+def _message(label: str, message: Document, small: Document, *, request: bool) -> Iterator[str]:
+    """Yields the paragraphs about the body of a request or a reply."""
+    text, lines = f"{label}: {_content(message)}.", []
+    for name in filter(small.__contains__, _references(message)):
+        text = f"{text.replace(_link(name), 'object')} {inline(small[name].get('description', ''))}"
+        for field, kind, meaning in _fields(small[name], request=request):
+            lines.append(f"- {field}: {kind}. {meaning}".strip())
+    yield text.strip()
+    yield "\n".join(lines)
 
 
 def _content(message: Document) -> str:
@@ -69,10 +116,13 @@ def _name(reference: str) -> str:
     return " ".join(reference.rpartition("/")[2].split(".")[-3:][::2]).replace("_", " ")
 
 
+def _link(name: str) -> str:
+    return f"[{name}](#{name.lower().replace(' ', '-')})"
+
+
 def _type(schema: Document) -> str:
     if "$ref" in schema:
-        name = _name(schema["$ref"])
-        return f"[{name}](#{re.sub(' ', '-', name.lower())})"
+        return _link(_name(schema["$ref"]))
     if "anyOf" in schema:
         return " or ".join(map(_type, schema["anyOf"]))
     if "enum" in schema:

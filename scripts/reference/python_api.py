@@ -149,7 +149,7 @@ def _class(kind: type) -> Iterator[str]:
     attributes.pop("KIND", None)
     attributes.pop("DURATIONS", None)
     for name in getattr(kind, "DURATIONS", ()):
-        attributes[name] = (f"`{name}_s`", *attributes[name][1:])
+        attributes[name] = (f"`{name}_s` or `{name}`", *attributes[name][1:])
     yield table(("attribute", "type and default", "meaning"), attributes.values())
     if kind.__name__ == "Client":
         yield "Its methods are listed [by topic](python-api.md#topics)."
