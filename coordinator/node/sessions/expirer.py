@@ -205,7 +205,11 @@ class SessionExpirer:
             raise
 
     def _find_due(self, reached: list[int]) -> Job:
-        """A job that finds the sessions that are due, given the overload known so far, and starts an overload poll."""
+        """A job that finds the sessions that are due, given the overload known so far, and starts an overload poll.
+
+        When the poll has ended, `_end_after_renewals` waits for the keep-alives that have arrived by then. After those,
+        `_end_due` runs as a new job, unless this member has stopped leading.
+        """
         now = yield from self._deadlines.take_due(reached, self._endings.due)
         suspects: dict[int, None] = {}
         for part in parts(reached):
