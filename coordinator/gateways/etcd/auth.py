@@ -98,7 +98,7 @@ class AuthService:
         self, call: Call, request: pb.AuthenticateRequest
     ) -> pb.AuthenticateResponse:
         """Returns a token for a user name and a password."""
-        # This member may not know yet that authentication is on, or of a new password.
+        # Catch up first: this member may not know yet that authentication is on, or that the password has changed.
         await self._read(call)
         token = await self._logins.login(request.name, request.password)
         return pb.AuthenticateResponse(header=render.header(self._node), token=token)
@@ -118,7 +118,7 @@ class AuthService:
     def _changing(
         self, change: Callable[[Any], AccountChange]
     ) -> Callable[[Call, Any], Awaitable[Any]]:
-        """Returns a method that only changes accounts."""
+        """Returns a gRPC handler that proposes the account change which `change` makes from the request."""
 
         async def run(call: Call, request: Any) -> Any:
             return await self._change(call, request, change(request))
@@ -170,7 +170,7 @@ class AuthService:
             raise EtcdError(Status.INVALID_ARGUMENT, "permission not given")
         end = _end(given.range_end)
         if end and end <= given.key:
-            # As in etcd since 3.5: it would allow nothing.
+            # Refuse an empty range, as etcd does since 3.5, because the permission would allow nothing.
             raise EtcdError(Status.INVALID_ARGUMENT, "invalid auth management")
         permission = Permission(given.key, end, access)
         return await self._change(call, request, GrantPermission(request.name, permission))
@@ -229,7 +229,7 @@ class AuthService:
 
 
 def _end(range_end: bytes) -> bytes | None:
-    """Returns the end of a selector."""
+    """Converts etcd's `range_end` to the `end` of a `Selector`."""
     if not range_end:
         return None
     return b"" if range_end == FROM_KEY else range_end

@@ -2,16 +2,16 @@
 
 A file consists of pages of 4 KiB, which refer to each other by number. All numbers are little-endian.
 
-    page 0, 1   where the root is, twice, each with a checksum
-    page 2      the free pages: none
+    page 0, 1   two meta pages, each with the number of the root page and a checksum
+    page 2      the list of free pages, which is empty
     others      one tree of keys and values for each bucket, and one for the names of the buckets
 
-    page        number (8 bytes) kind (2) count (2) further pages (4) element… data…
+    page        number (8 bytes) kind (2) count (2) overflow pages (4) element… data…
     in a leaf   flags (4) offset (4) size of the key (4) size of the value (4); data: key value
     in a branch offset (4) size of the key (4) page (8); data: the first key below that page
 
-A page has at most 4 KiB, or one element, or two in a branch; these may take further pages. Offsets count from the
-element itself.
+A page is filled up to 4 KiB, but a leaf always accepts one element and a branch two. If these are too large, the page
+continues in overflow pages. An element's offset is the distance from the element to its data.
 
 Trees are written from their leaves up, so only one page of each level is in memory.
 """
@@ -30,7 +30,7 @@ _LEAF_ELEMENT = struct.Struct("<IIII")
 _BRANCH_ELEMENT = struct.Struct("<IIQ")
 _META = struct.Struct("<IIIIQQQQQ")
 _BUCKET = struct.Struct("<QQ")
-"""The value of a bucket's name: its root page, and a counter that etcd does not use."""
+"""The value that is stored under a bucket's name: the bucket's root page, and a counter that etcd does not use."""
 _ELEMENT_SIZE_BYTES = 16
 _BRANCH, _LEAF, _META_PAGE, _FREE_PAGES = 0x01, 0x02, 0x04, 0x10
 _IS_BUCKET = 0x01
@@ -43,12 +43,12 @@ class BboltWriter:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._pages = _Pages(file)
-        self._roots: dict[bytes, int] = {}  # by the names of the buckets
+        self._roots: dict[bytes, int] = {}  # The root page of each bucket, by name.
         self._name = b""
         self._bucket: _Tree | None = None
 
     def open_bucket(self, name: bytes) -> None:
-        """Ends the bucket before and begins another one. Buckets may come in any order."""
+        """Closes the current bucket and opens a new one. Buckets may come in any order."""
         self._close_bucket()
         self._name, self._bucket = name, _Tree(self._pages)
 
@@ -72,7 +72,7 @@ class BboltWriter:
 
 
 class _Pages:
-    """Writes pages one after the other, and the first ones at the end."""
+    """Appends pages to the file. The three reserved pages at its start are filled in last, by `finish`."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -80,7 +80,7 @@ class _Pages:
         file.write(bytes(_RESERVED_PAGES * PAGE_SIZE_BYTES))
 
     def write(self, kind: int, count: int, content: bytes) -> int:
-        """Writes a page, with further ones if it takes them; returns its number."""
+        """Writes a page, with overflow pages if the content needs them, and returns its number."""
         number = self._count
         self._file.write(_page(number, kind, count, content))
         self._count += -(-(_HEADER.size + len(content)) // PAGE_SIZE_BYTES)
@@ -89,7 +89,7 @@ class _Pages:
     def finish(self, root: int) -> None:
         self._file.seek(0)
         for number in (0, 1):
-            # The last value is the number of a transaction. bbolt opens the state with the higher one.
+            # The last field is a transaction id. bbolt uses the meta page with the higher id.
             meta = _META.pack(
                 *(_MAGIC, _VERSION, PAGE_SIZE_BYTES, 0, root, 0),
                 *(_FREE_PAGES_PAGE, self._count, number),
@@ -101,7 +101,7 @@ class _Pages:
 
 
 class _Level:
-    """The page of one level of a tree that is being filled."""
+    """The page that is currently being filled at one level of a tree."""
 
     def __init__(self) -> None:
         self.elements: list[tuple[bytes, bytes | int]] = []
@@ -113,7 +113,7 @@ class _Tree:
     """The keys of one bucket, in ascending order."""
 
     def __init__(self, pages: _Pages, flags: int = 0) -> None:
-        """`flags`: those of every key."""
+        """`flags` are written into every leaf element."""
         self._pages = pages
         self._flags = flags
         self._levels = [_Level()]  # from the leaves up
@@ -124,7 +124,7 @@ class _Tree:
     def finish(self) -> int:
         """Writes the unfinished pages; returns the number of the root."""
         height = 0
-        # The highest level has two elements or more, except if it is the leaves.
+        # The highest level becomes the root. It has at least two elements, unless it is a leaf.
         while height < len(self._levels) - 1:
             self._close(height)
             height += 1
@@ -133,7 +133,7 @@ class _Tree:
     def _add(self, height: int, key: bytes, content: bytes | int, content_size: int) -> None:
         level = self._levels[height]
         size = _ELEMENT_SIZE_BYTES + len(key) + content_size
-        # With one element to a branch, the tree would never end.
+        # A branch accepts at least two elements, however large. Otherwise, the tree could grow in height for ever.
         if len(level.elements) >= (2 if height else 1) and level.size + size > PAGE_SIZE_BYTES:
             self._close(height)
             level = self._levels[height]
@@ -169,7 +169,7 @@ class _Tree:
 
 
 def _page(number: int, kind: int, count: int, content: bytes) -> bytes:
-    """Returns a page, with further ones if the content takes them."""
+    """Returns a page, with overflow pages if the content needs them."""
     further, rest = divmod(_HEADER.size + len(content) - 1, PAGE_SIZE_BYTES)
     padding = bytes(PAGE_SIZE_BYTES - 1 - rest)
     return b"".join((_HEADER.pack(number, kind, count, further), content, padding))

@@ -29,7 +29,7 @@ _REASONS = {
         "re-configuration failed due to not enough started members",
     ),
 }
-"""etcd's errors for the reasons of the node's errors."""
+"""Maps the `reason` of a node's error to the status and text of etcd's error."""
 NAME_LENGTH_MAX = 63
 
 
@@ -37,7 +37,7 @@ class ClusterService:
     """Lists and changes the members."""
 
     def __init__(self, node: Node, *, encrypted: bool = False) -> None:
-        """`encrypted`: clients must use TLS, so client URLs begin with https."""
+        """`encrypted` means that clients must use TLS, so client URLs begin with https."""
         self._node = node
         self._scheme = "https" if encrypted else "http"
 
@@ -68,7 +68,7 @@ class ClusterService:
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         """Adds a learner, whether or not the request asks for one. It can be promoted later."""
         address = address_of(request.peerURLs)
-        # Always a new id, so that a removed member can't return under its old one.
+        # Always choose a new id, so that a removed member can't return under its old id.
         id = secrets.randbits(63) or 1
         await self._change(call, AddLearner(id, name_of(address), address))
         members = self._members()
@@ -101,7 +101,7 @@ class ClusterService:
             if status is None:
                 raise
             raise EtcdError(status, text, error.reason) from None
-        # The change is committed, but this member may not have applied it yet.
+        # The change is committed. Wait until this member has applied it, so that the reply shows it.
         with contextlib.suppress(RequestError):
             await self._node.read(local=False, min_revision=0, deadline=deadline)
 

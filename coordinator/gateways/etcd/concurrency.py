@@ -1,6 +1,7 @@
 """The queue behind etcd's locks and elections: each caller has a key, and the oldest key is at the head.
 
-Corresponds to the package `concurrency` of etcd's client, which an etcd server uses for these services, too.
+This module corresponds to the package `concurrency` of etcd's client, which an etcd server uses for these services,
+too.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import with_prefix
 
 TTL_S = 60
-"""The TTL of the lease for a caller that names none. Nothing keeps it alive."""
+"""The TTL of the lease that is granted to a caller that passes no lease. The server does not renew that lease."""
 
 CLEANUP_S = 5.0
 """How long to try to delete the key of a caller that has disconnected. After that, it remains until its lease ends."""
@@ -48,7 +49,7 @@ _cleanups: set[asyncio.Task[None]] = set()
 def without_status_codes(name: str, methods: tuple[Unary | Bidi, ...]) -> Service:
     """Returns a service whose errors have the status UNKNOWN, as in etcd.
 
-    There, the server calls itself with its own client for these services, which loses the status.
+    etcd's server implements locks and elections by calling itself through its own client, which loses the status.
     """
     return Service(
         name,
@@ -66,7 +67,7 @@ def _without_status(
             return await method(call, request)
         except RequestError as error:
             translated = errors.translate(error)
-            # Clients may try again after this one, whatever an etcd returns.
+            # Keep the status UNAVAILABLE, regardless of what etcd returns, so that clients can retry.
             if translated.status is Status.UNAVAILABLE:
                 raise
             raise RequestError(Status.UNKNOWN, translated.reason, translated.message) from None
@@ -119,7 +120,7 @@ async def wait_for_turn(node: Node, name: bytes, mine: KeyValue) -> bool:
     everyone = with_prefix(prefix)
     while (older := _next_older(node, everyone, mine)) is not None:
         await wait_for_end(node, older)
-    # The caller's lease may have ended while this member was cut off.
+    # Catch up before checking the key: the caller's lease may have ended while this member was cut off.
     deadline = node.timing.deadline()
     await node.read(local=False, min_revision=0, deadline=deadline)
     kv = node.state.get(mine.key)
@@ -127,7 +128,7 @@ async def wait_for_turn(node: Node, name: bytes, mine: KeyValue) -> bool:
 
 
 def _next_older(node: Node, everyone: Selector, mine: KeyValue) -> KeyValue | None:
-    """Returns the newest of the older keys. Each caller waits only for that, so a deletion wakes only one caller."""
+    """Returns the key just ahead of `mine`. A caller waits only for that key, so a deletion wakes only one caller."""
     query = Range(
         everyone,
         limit=1,
@@ -145,7 +146,7 @@ async def wait_for_end(node: Node, kv: KeyValue) -> None:
     stream = node.open_watch_stream()
     try:
         stream.create(0, Filter(Selector(kv.key), no_put=True), node.state.revision + 1)
-        # The watch only reports later changes.
+        # The watch only reports later changes, so check whether the key is already gone.
         now = node.state.get(kv.key)
         while now is not None and now.create_revision == kv.create_revision:
             await stream.wait()
@@ -157,7 +158,7 @@ async def wait_for_end(node: Node, kv: KeyValue) -> None:
 
 
 async def dequeue(node: Node, key: bytes, create_revision: int | None, deadline: float) -> Outcome:
-    """Deletes a key if it still has this create revision (None: any)."""
+    """Deletes a key if it still has this create revision, or unconditionally if `create_revision` is None."""
     delete = DeleteRange(Selector(key))
     if create_revision is None:
         return await propose(node, Write(delete), deadline)

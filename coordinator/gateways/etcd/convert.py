@@ -1,4 +1,4 @@
-"""Converts requests of etcd's API to operations of the state machine, after the same checks as etcd, in its order."""
+"""Converts etcd's requests to operations of the state machine. Runs the same checks as etcd, in the same order."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ from coordinator.state.commands import (
 from coordinator.state.model import session_id
 
 FROM_KEY = b"\0"
-"""As `range_end`: all keys from `key` on."""
+"""The value of `range_end` that selects all keys from `key` on."""
 
 COMPACTED_REVISION = -1
 """A revision that the state machine always reports as compacted."""
 
 SHORT_BYTES = 0x80
-"""The length of shorter fields takes one byte."""
+"""Protobuf encodes the length of a field in one byte if the field is shorter than this."""
 FIELD_BYTES, FLAG_BYTES = 2, 2
-"""In an encoded message: the bytes of a short field besides its content, and the bytes of a flag."""
+"""The encoded sizes of a short field's tag and length, and of a boolean field that is set."""
 
 Interval = tuple[bytes, bytes | None]
-"""The keys from the first one up to, but not including, the second; None: no upper end."""
+"""A range of keys as (inclusive start, exclusive end). An end of None means that there is no upper bound."""
 
 _OPERATORS = {
     pb.Compare.EQUAL: Operator.EQUAL,
@@ -60,9 +60,9 @@ def selector(key: bytes, range_end: bytes) -> Selector:
 
 
 def sole_key(request: pb.RangeRequest) -> bytes | None:
-    """Returns the key of a request that has no other fields, as most requests; None for all others."""
+    """Returns the key if a request has only a short key and perhaps `serializable`, as most do. Else returns None."""
     key: bytes = request.key
-    # Any other field would add to the size of the key field and the flag `serializable`.
+    # Detect other fields by the encoded size: they would take bytes beyond the key and the flag `serializable`.
     length = len(key)
     rest = request.ByteSize() - length - FIELD_BYTES - FLAG_BYTES * request.serializable
     return key if length < SHORT_BYTES and not rest else None
@@ -93,7 +93,7 @@ def range_query(request: pb.RangeRequest, oldest_revision: int = 0) -> Range:
 
 def _order(target: int) -> Order:
     try:
-        return Order(target)  # the numbers are etcd's
+        return Order(target)  # `Order` uses the same numbers as etcd.
     except ValueError:
         return Order.KEY
 
@@ -187,7 +187,7 @@ class Converter:
 
 
 def compare(request: pb.Compare) -> Compare | None:
-    """Returns a condition; None if it always holds.
+    """Converts a condition of a transaction. Returns None if the condition always holds.
 
     In etcd, a condition with an unknown `result` holds, and an unknown `target` equals any value.
     """
@@ -198,9 +198,9 @@ def compare(request: pb.Compare) -> Compare | None:
     if request.target not in _TARGETS:
         if operator is Operator.EQUAL:
             return None
-        return Compare(range_, Operator.LESS, Target.VERSION, 0)  # holds for no key
+        return Compare(range_, Operator.LESS, Target.VERSION, 0)  # This is false for every key.
     target, field = _TARGETS[request.target]
-    # A value for another target is ignored, so this field has its default.
+    # If the request has set the field of another target, that value is ignored and the operand is the default.
     operand = getattr(request, field)
     if target is Target.SESSION and operator in (Operator.EQUAL, Operator.NOT_EQUAL):
         operand = session_id(operand)

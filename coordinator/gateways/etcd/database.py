@@ -1,7 +1,8 @@
-"""Writes the state of one moment as a database of etcd 3.4, which later versions can read too.
+"""Writes a snapshot of the state as a database of etcd 3.4, which later versions can read too.
 
-Buckets: `key` contains every version since compaction, ordered by revision; `lease` the sessions; `meta` the compacted
-revision; `auth…` users and roles. `cluster` and `members…` are empty, because a restored etcd is a new cluster.
+The bucket `key` contains every version since compaction, ordered by revision. `lease` contains the sessions, `meta`
+contains the compacted revision, and the `auth…` buckets contain users and roles. `cluster` and `members…` are empty,
+because a restored etcd is a new cluster.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ from coordinator.state.model import (
 
 Step = Callable[[], object]
 Change = tuple[int, int, Event]
-"""A revision, the place of the change in it, and the change."""
+"""A revision, the position of the change within that revision, and the change."""
 
 _REVISION = struct.Struct(">QcQ")
 _NUMBER = struct.Struct(">Q")
 _DELETED = b"t"
-"""Follows the revision of a delete."""
+"""The suffix that marks a revision in the bucket `key` as a deletion (a tombstone)."""
 _ACCESS = {
     Access.READ: auth_pb2.Permission.READ,
     Access.WRITE: auth_pb2.Permission.WRITE,
@@ -49,9 +50,9 @@ _mod_revision = attrgetter("mod_revision")
 
 
 def compacted_revision(head: Head) -> int:
-    """Returns the revision up to which history is compacted, by etcd's count; 0: it never was.
+    """Returns the compacted revision as etcd would report it, or 0 if history was never compacted.
 
-    etcd keeps the changes of that revision. Our history begins after `Head.compacted_revision`.
+    etcd's history includes its compacted revision, whereas our history begins after `Head.compacted_revision`.
     """
     return min(head.compacted_revision + 1, head.revision) if head.compacted_revision else 0
 
@@ -59,8 +60,8 @@ def compacted_revision(head: Head) -> int:
 def write_database(state: FrozenState, file: IO[bytes], index: int, term: int) -> Iterator[Step]:
     """Yields the steps that write a database into an empty file.
 
-    Getting a step reads a page of the state, on the event loop. The step is then to be called on another thread, before
-    the next one is taken. `index` and `term`: those of the last entry of the log in the state.
+    Advance the iterator on the event loop, because it reads a page of the state. Call each step on another thread
+    before you take the next step. `index` and `term` identify the last log entry that was applied to the state.
     """
     writer = BboltWriter(file)
     yield partial(writer.open_bucket, b"key")
@@ -84,7 +85,7 @@ def _put_all(writer: BboltWriter, records: Iterable[tuple[bytes, bytes]]) -> Non
 
 def _finish(writer: BboltWriter, head: Head, index: int, term: int) -> None:
     writer.open_bucket(b"auth")
-    # Off, because etcd can't read our hashes of passwords, so no user could log in.
+    # Turn authentication off: etcd can't read our hashes of passwords, so no user could log in.
     writer.put(b"authEnabled", b"\0")
     writer.put(b"authRevision", _NUMBER.pack(head.auth_revision))
     writer.open_bucket(b"alarm")
@@ -123,21 +124,21 @@ def _write_keys(writer: BboltWriter, state: FrozenState) -> Iterator[Step]:
 
 
 class _CompactedKeys:
-    """The keys as of the last compaction, which are read by name and written by revision.
+    """Sorts the keys as of the last compaction: they are read in key order, but must be written in revision order.
 
-    Until then, there is a reference to each of them in memory.
+    A reference to each key stays in memory until the keys are written.
     """
 
     def __init__(self, replacing: Iterable[Batch]) -> None:
-        """`replacing`: changes whose keys are left out, as etcd keeps only the newest version at a compaction."""
+        """Keys that change in `replacing` are left out, because etcd's compaction keeps only the newest version."""
         self._replacing = replacing
         self._replaced: set[bytes] | None = None
         self._pages: list[list[KeyValue]] = []
-        """Each in ascending order of the revision."""
+        """The added keys. Each page is sorted by ascending `mod_revision`."""
         self._sorted: Iterator[KeyValue] | None = None
         self._last = (0, 0)
         self.complete = False
-        """Whether all of them are written."""
+        """Whether all keys have been written."""
 
     def add(self, kvs: list[KeyValue]) -> None:
         """Adds keys, in any order."""
@@ -147,13 +148,13 @@ class _CompactedKeys:
         self._pages.append(sorted((kv for kv in kvs if kv.key not in replaced), key=_mod_revision))
 
     def write_some(self, writer: BboltWriter) -> None:
-        """Writes the next keys, once all were added."""
+        """Writes the next page of keys. Call this only after all keys have been added."""
         if self._sorted is None:
-            # Not `sort`, which would block other threads for too long.
+            # Merge the sorted pages, because one large `sort` would block other threads for too long.
             self._sorted = merge(*self._pages, key=_mod_revision)
         size = 0
         for count, kv in enumerate(self._sorted, 1):
-            # The original place of a change in its revision is not known any more. Clients can't see it.
+            # Number the changes within a revision anew. Their original order is lost, but clients can't see it.
             revision, place = self._last
             self._last = kv.mod_revision, place + 1 if revision == kv.mod_revision else 0
             writer.put(_revision(*self._last), render.key_value(kv).SerializeToString())
@@ -164,7 +165,7 @@ class _CompactedKeys:
 
 
 def _pages(batches: Iterable[Batch]) -> Iterator[list[Change]]:
-    """Yields the changes in pages; a revision may continue on the next one."""
+    """Yields the changes in pages; a revision may continue on the next page."""
     page: list[Change] = []
     size = 0
     for batch in batches:
@@ -220,7 +221,7 @@ def _permission(permission: Permission) -> bytes:
     message = auth_pb2.Permission(
         permType=_ACCESS[permission.access],
         key=permission.key,
-        # No upper bound is empty for us, and a zero byte for etcd.
+        # A range without an upper bound has an empty end here, and a zero byte as its end in etcd.
         range_end=b"" if end is None else end or b"\0",
     )
     return message.SerializeToString()

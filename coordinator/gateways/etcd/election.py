@@ -1,4 +1,7 @@
-"""The service `v3electionpb.Election`: the leader has the oldest key in the queue, whose value it can change."""
+"""The service `v3electionpb.Election`: the caller with the oldest key in the queue is the leader.
+
+The leader can change the value of its key.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def _no_leader() -> RequestError:
 
 
 class ElectionService:
-    """Elections by the queue in concurrency.py."""
+    """Implements elections with the queue in concurrency.py."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -1,6 +1,6 @@
 """The errors of etcd's API. Clients match their status codes and texts, so both must be exactly those of etcd.
 
-They are in the package `rpctypes` of etcd's client library. `reason` and `details` are additions of ours.
+etcd defines these errors in the package `rpctypes` of its client library. We add `reason` and `details`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def future_revision() -> EtcdError:
 
 
 def not_streamed(what: str) -> RequestError:
-    # Unlike the others, etcd sends this text without a prefix.
+    # etcd sends this error without the prefix that its other errors have.
     return RequestError(Status.UNIMPLEMENTED, "ETCD", f"RangeStream does not support {what}")
 
 
@@ -191,7 +191,7 @@ _REASONS = {
 
 def translate(error: RequestError) -> RequestError:
     """Returns etcd's error for an error of the node."""
-    # Locks and elections send etcd's texts with another status.
+    # Errors of locks and elections already have etcd's texts, with another status, so they are kept too.
     if isinstance(error, EtcdError) or error.message.startswith(_PREFIX):
         return error
     make = _REASONS.get(error.reason)

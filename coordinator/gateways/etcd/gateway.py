@@ -45,10 +45,10 @@ def setup(host: Host) -> None:
 
 
 class EtcdGateway:
-    """etcd's services on this node. Revisions are those of the node, and leases are sessions."""
+    """etcd's services on this node. They use the node's revisions, and leases are sessions."""
 
     def __init__(self, node: Node, logins: Logins, *, encrypted: bool = False) -> None:
-        """`node`: one that may read all keys. `encrypted`: whether the client ports of members use TLS."""
+        """`node` must have the right to read all keys. `encrypted` says whether the members' client ports use TLS."""
         self._logins = logins
         self._encrypted = encrypted
         self._interceptor = Interceptor(node)

@@ -32,7 +32,7 @@ def _requires_leader(call: Call) -> bool:
 def waits_while_stale(call: Call) -> bool:
     """Returns whether a stream or a waiting call continues while there is no leader.
 
-    In etcd such calls continue, so many clients don't retry them after a failure.
+    In etcd such calls continue, which is why many clients don't retry them after a failure.
     """
     return not _requires_leader(call)
 
@@ -41,13 +41,13 @@ def translate_refusal(error: RequestError, call: Call) -> RequestError:
     """Returns etcd's error for a call that the host refuses or ends."""
     if not isinstance(error, NotCurrent):
         return errors.translate(error)
-    # Clients pass the first error on to the program. After the second one, they continue on another endpoint.
+    # Clients report "no leader" to the application. After "request timed out", they continue on another endpoint.
     lost = error.reason == "NO_LEADER" and _requires_leader(call)
     return errors.no_leader() if lost else errors.timed_out()
 
 
 class Interceptor:
-    """Wraps services."""
+    """Wraps the methods of etcd's services, and counts their calls."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

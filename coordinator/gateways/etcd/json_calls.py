@@ -1,4 +1,4 @@
-"""Calls with JSON over HTTP: converts them to the calls and streams that gRPC methods take."""
+"""Adapts HTTP requests with JSON bodies to the calls and streams that gRPC methods take."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ METADATA_PREFIX = "grpc-metadata-"
 """The prefix of HTTP headers that become metadata of the call."""
 TOKEN = "token"
 VALUES_MAX = 256
-"""Values in a message, apart from the operations of a transaction."""
+"""The maximum number of JSON values in a message, apart from the operations of a transaction."""
 VALUES_PER_OPERATION = 16
-"""A range with all of its fields has 15."""
+"""The number of JSON values allowed for each operation of a transaction. A range with all its fields has 15."""
 
 _TEXT = rb'(?:[^"\\]++|\\.)*+'
 _IN_TEXT = re.compile(_TEXT, re.DOTALL)
@@ -43,7 +43,8 @@ def invalid(message: str) -> RequestError:
 def read_message(text: bytes, kind: type[Any] | NestedRequestType, operations_max: int = 0) -> Any:
     """Parses a message from JSON; ignores unknown fields. Raises RequestError.
 
-    An empty text and `null` are a message without fields. `operations_max`: those of a transaction.
+    An empty text or `null` gives a message without fields. If the message is a transaction, `operations_max` is the
+    number of operations that the limit on JSON values must leave room for.
     """
     values_max = VALUES_MAX + VALUES_PER_OPERATION * operations_max
     if has_more_values(text, values_max):
@@ -63,7 +64,7 @@ def read_message(text: bytes, kind: type[Any] | NestedRequestType, operations_ma
 
 
 def _check_bytes(fields: dict[str, Any], kind: Descriptor) -> None:
-    """Raises RequestError for bytes that are not valid base64, as the library would skip invalid characters."""
+    """Raises RequestError for bytes that are not valid base64, as protobuf's parser would skip invalid characters."""
     for field in kind.fields:
         for name in {field.name, field.json_name} & fields.keys():
             value = fields[name]
@@ -111,12 +112,12 @@ class JsonCall:
 
     @property
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """None: client certificates are not supported here."""
+        """Always None, because client certificates are not supported here."""
         return None
 
     @property
     def deadline(self) -> float | None:
-        """None: HTTP has no deadlines."""
+        """Always None, because HTTP has no deadlines."""
         return None
 
 
@@ -129,7 +130,7 @@ class InvalidJson(ValueError):
 
 
 class ObjectSplitter:
-    """Splits a stream of bytes into JSON objects. Only finds their ends, and takes a step for each brace."""
+    """Splits a stream of bytes into JSON objects. It finds their ends by counting braces, and does not parse them."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self._size_max = size_bytes_max
@@ -176,7 +177,7 @@ class ObjectSplitter:
         return not self._depth
 
     def end(self) -> None:
-        """Called at the end of the stream. Raises InvalidJson if that is within an object."""
+        """Called at the end of the stream. Raises InvalidJson if the stream ends within an object."""
         if self._depth:
             raise InvalidJson("the body ends within a JSON object")
 
@@ -191,9 +192,10 @@ class JsonStream(JsonCall):
         message_size_bytes_max: int,
         admit: Callable[[int], None] = lambda size_bytes: None,
     ) -> None:
-        """`kinds`: the message types of requests and responses.
+        """`kinds` are the message types of requests and responses.
 
-        `admit`: gets the size of the stream so far before more is parsed, and may raise RequestError.
+        Before more data is parsed, `admit` is called with the number of bytes received so far. It may raise
+        RequestError to refuse the stream.
         """
         super().__init__(request)
         self._admit = admit

@@ -101,7 +101,7 @@ PATHS: dict[str, dict[str, tuple[str, ...]]] = {
 """The paths of each method, without prefix."""
 
 LARGE_REPLY_BYTES = 128 * KIB
-"""Replies from this size on are converted on another thread, so that the event loop waits for less of it."""
+"""Replies of at least this size are converted to JSON on another thread, so that they delay the event loop less."""
 
 FROM_WEB_PAGE = RequestError(
     Status.PERMISSION_DENIED, "WEB_PAGE", "pages in a browser may not use this API"
@@ -120,9 +120,10 @@ class JsonGateway:
         encrypted_only: bool = False,
         waiting: Callable[[], str] = str,
     ) -> None:
-        """`require_user`, `waiting`: those of the host.
+        """`require_user` is `Host.require_user`, and `waiting` returns `Host.waiting`.
 
-        `encrypted_only`: refuse calls without TLS, which would bypass the check of client certificates.
+        If `encrypted_only` is set, calls without TLS are refused, as they would bypass the check of client
+        certificates.
         """
         self._waiting = waiting
         self._require_user = require_user
@@ -150,7 +151,7 @@ class JsonGateway:
         site.open_route("GET", "/health", self._health)
 
     def _unary(self, method: Unary) -> Route:
-        # Compares, and the operations of both branches.
+        # The limit applies three times: to the comparisons, and to the operations of each of the two branches.
         operations_max = 3 * self._node.limits.txn_ops_max if method.name == "Txn" else 0
 
         async def answer(request: web.Request) -> web.StreamResponse:
@@ -174,7 +175,7 @@ class JsonGateway:
         return answer
 
     def _admit(self, call: Call, size_bytes: int) -> None:
-        """Raises RequestError if a message of this size is not parsed for the caller."""
+        """Raises RequestError if the caller is not logged in and the message exceeds the limit for such callers."""
         if size_bytes > ANONYMOUS_SIZE_BYTES_MAX:
             try:
                 self._require_user(call)
@@ -223,7 +224,7 @@ class JsonGateway:
         return web.json_response(body, status=503 if reason else 200)
 
     async def _failure(self, excluded: frozenset[str], *, local: bool) -> str:
-        """Returns why this member can't serve requests; empty: it can."""
+        """Returns why this member can't serve requests, or an empty string if it can."""
         node = self._node
         alarms = [
             f"ALARM {name}: {alarm.message}"
@@ -236,7 +237,7 @@ class JsonGateway:
             return "RAFT NO LEADER"
         if not local and (waiting := self._waiting()):
             return f"NOT READY: {waiting}"
-        # A member that was just cut off still believes that there is a leader.
+        # Try a read, because a member that was just cut off still believes that there is a leader.
         timeout_s = STALE_ELECTIONS * node.timing.election_timeout_ms_max / 1000
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:

@@ -108,7 +108,7 @@ class KVService:
         result, revision = await ranges.read(self._node, query, size_max)
         self._whole_ranges.note(query)
         if result.more and not query.limit:
-            # Without a limit, clients don't look at `more`.
+            # Fail instead of truncating: a client that has set no limit does not check `more`.
             raise EtcdError(
                 Status.RESOURCE_EXHAUSTED,
                 f"the reply is larger than {size_text(size_max)}; set a limit and read in parts, or raise "
@@ -170,7 +170,7 @@ class KVService:
     async def txn(
         self, call: Call, request: pb.TxnRequest | TooDeeplyNested
     ) -> pb.TxnResponse | LargeReply:
-        """Runs a transaction. One that only reads does not go through the log."""
+        """Runs a transaction. A read-only transaction does not go through the log."""
         if isinstance(request, TooDeeplyNested):
             raise errors.too_many_ops()
         txn = self._convert.txn(request, ranges.oldest_revision(self._node))
@@ -197,14 +197,14 @@ class KVService:
         node = self._node
         await self._read(call, local=False)
         if any(alarm.kind is AlarmKind.RAISED_CORRUPT for alarm in node.alarms()):
-            # As in etcd, this comes before errors in the request.
+            # As in etcd, the alarm takes precedence over errors in the request.
             raise errors.corrupt()
         if request.revision > node.state.revision:
             raise errors.future_revision()
         if request.revision in (0, 1) and not node.state.compacted_revision:
             # The empty store has revision 1, so there is no history before it.
             return pb.CompactionResponse(header=render.header(node))
-        # etcd keeps the revision in the request, `Compact` doesn't.
+        # Subtract 1, because etcd keeps the given revision, whereas `Compact` discards it.
         outcome = await self._propose(call, Compact(request.revision - 1))
         return pb.CompactionResponse(header=render.header(node, outcome.revision))
 

@@ -18,7 +18,7 @@ from coordinator.catalog.writing.registration import Port, Registration
 from coordinator_common.service_rules import WEIGHT_MAX, is_label
 
 SIZE_BYTES_MAX = 256 * 1024
-"""A larger value is no instance. Those of go-micro describe all methods of their service."""
+"""The maximum size of an instance's value. go-micro's values are large, as they describe all methods of a service."""
 ADDRESS_LENGTH_MAX = 2_048
 ENDPOINTS_MAX = 32
 VERSION_LENGTH_MAX = 128
@@ -59,7 +59,8 @@ class _Micro(msgspec.Struct):
 
 
 def _address(service: str, id: str, value: bytes) -> Registration:
-    # The id in a key of go-zero is its lease, so an operator's state would not outlast a break under that id.
+    # Use the address as the id. go-zero's keys end with the lease id, so a state that an operator has set under that id
+    # would be lost when the instance registers again with a new lease.
     found = _split(value.decode())
     host = f"[{found.host}]" if ":" in found.host else found.host
     return _instance(service, f"{host}:{found.port}", [found], {})
@@ -100,10 +101,10 @@ LAYOUTS: dict[str, Callable[[str, str, bytes], Registration]] = {
 
 
 def registration_of(layout: str, prefix: str, rest: str, value: bytes) -> Registration:
-    """Returns the instance of a key, which is `prefix` and `rest`. Raises ValueError."""
+    """Parses the instance that is stored under the key `prefix + rest`. Raises ValueError."""
     if len(value) > SIZE_BYTES_MAX:
         raise ValueError(f"its value is larger than {SIZE_BYTES_MAX // 1024} KiB")
-    # An id may be a URL, whose slashes separate nothing.
+    # An id may be a URL. The slashes in the URL don't count as separators of the key.
     folder = rest.partition("://")[0].rpartition("/")[0]
     id = rest[len(folder) :].removeprefix("/")
     service = folder.replace("/", "-") or prefix[:-1].rpartition("/")[2]
@@ -136,7 +137,7 @@ def _split(text: str) -> _Address:
 def _instance(
     service: str, id: str, addresses: list[_Address], metadata: Mapping[str, str], version: str = ""
 ) -> Registration:
-    """The first address is the instance's. Each scheme on the same host names a port."""
+    """Returns a registration for the first address. Each URL on the same host adds a port named after its scheme."""
     main = addresses[0]
     named = (each for each in reversed(addresses) if each.scheme and each.host == main.host)
     if version and not is_label(version):

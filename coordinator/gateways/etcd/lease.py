@@ -19,11 +19,11 @@ from coordinator.state.model import session_id, signed_id
 from coordinator.state.results import Code, Failure, SessionResult
 
 TTL_S_MIN = 2
-"""The shortest TTL of an etcd with default settings, which raises shorter ones to it."""
+"""Shorter TTLs are raised to this minimum, as in etcd with its default settings."""
 TTL_S_MAX = 9_000_000_000
 ID_ATTEMPTS = 3
 QUERY_IDS_MAX = 1_000
-"""Sessions in one query to the leader."""
+"""The maximum number of sessions in one query to the leader."""
 
 
 class LeaseService:
@@ -85,7 +85,8 @@ class LeaseService:
         node, clock = self._node, asyncio.get_running_loop().time
         answered_at = math.inf
         while (request := await stream.receive()) is not None:
-            # Made before the renewal: the reply must not have a revision at which the session has already ended.
+            # Make the header before the renewal: the reply must not have a revision at which the session has already
+            # ended.
             header = render.header(node)
             session = session_id(request.ID)
             periodic = clock() - answered_at >= PERIODIC_S
@@ -100,11 +101,11 @@ class LeaseService:
     async def time_to_live(
         self, call: Call, request: pb.LeaseTimeToLiveRequest
     ) -> pb.LeaseTimeToLiveResponse:
-        """Returns the remaining TTL of a session; -1: it does not exist."""
+        """Returns the remaining TTL of a session, or -1 if the session does not exist."""
         node, deadline = self._node, self._deadline(call)
         id = session_id(request.ID)
         (renewal,) = await node.keep_alive([id], deadline, [ONLY_LOOK])
-        # This member may not have applied yet what the leader has.
+        # Catch up with the leader, because this member may not have applied the session yet.
         await node.read(local=False, min_revision=0, deadline=deadline)
         session = node.state.session(id)
         header = render.header(node)
@@ -119,7 +120,7 @@ class LeaseService:
         )
 
     async def leases(self, call: Call, request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
-        """Lists all sessions, including those of the native API, by remaining TTL."""
+        """Lists all sessions, including those of the native API, sorted by remaining TTL."""
         node, deadline = self._node, self._deadline(call)
         await node.read(local=False, min_revision=0, deadline=deadline)
         header = render.header(node)
@@ -140,8 +141,12 @@ class LeaseService:
 
 
 async def open_session(node: Node, lease: int, ttl_s: int, deadline: float) -> tuple[int, int]:
-    """Opens a session; returns its id and the revision. `lease`: the id; 0: a random one. Raises EtcdError."""
-    # The node itself accepts small sessions during this alarm, because clients of its own API need one to delete keys.
+    """Opens a session, and returns its id and the revision. Raises EtcdError.
+
+    `lease` is the id to use. If it is 0, a random id is chosen.
+    """
+    # Check the alarm here. The node itself accepts small sessions during this alarm, because clients of its own API
+    # need one to delete keys.
     if "NOSPACE" in map(alarm_name, etcd_alarms(node)):
         raise errors.no_space()
     if node.state.session_count >= node.limits.sessions_max:

@@ -16,7 +16,7 @@ from coordinator.node.interface import Node
 
 
 class LockService:
-    """Locks by the queue in concurrency.py."""
+    """Implements locks with the queue in concurrency.py."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -35,7 +35,7 @@ class LockService:
         return deadline_of(call, self._node.timing)
 
     async def lock(self, call: Call, request: pb.LockRequest) -> pb.LockResponse:
-        """Returns when the caller holds the lock. It holds it as long as the returned key exists."""
+        """Returns when the caller holds the lock. The lock is held as long as the returned key exists."""
         node = self._node
         deadline = self._deadline(call)
         kv, _, _ = await enqueue(node, request.name, request.lease, b"", deadline)

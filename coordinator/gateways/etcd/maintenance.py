@@ -25,7 +25,7 @@ from coordinator.work.steps import TimeSlicer
 
 CHUNK_SIZE_BYTES = 256 * 1024
 BATCHES = 256
-"""Revisions of history that are processed before other tasks of the event loop get their turn."""
+"""The number of revisions that are processed before other tasks of the event loop get their turn."""
 
 _ALARMS = {
     AlarmKind.SPACE_QUOTA: pb.NOSPACE,
@@ -36,7 +36,10 @@ _ALARMS = {
     AlarmKind.RAISED_CORRUPT: pb.CORRUPT,
     AlarmKind.FORKED_HISTORY: pb.CORRUPT,
 }
-"""Other kinds are left out: the member that reports them is healthy, and etcd's health check fails with any alarm."""
+"""Maps the node's kinds of alarms to etcd's.
+
+The other kinds are left out, because a member that reports them is healthy, and any alarm fails etcd's health check.
+"""
 _RAISED = {pb.NOSPACE: AlarmKind.RAISED_NO_SPACE, pb.CORRUPT: AlarmKind.RAISED_CORRUPT}
 """The alarms that clients can raise."""
 RAISED_ALARMS_MAX = 100
@@ -84,7 +87,10 @@ class MaintenanceService:
         )
 
     async def alarm(self, call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
-        """Lists all alarms, or raises or clears one. Alarms that members raise themselves end with their cause."""
+        """Lists all alarms, or raises or clears one.
+
+        An alarm that a member has raised itself ends only when its cause is gone.
+        """
         node = self._node
         deadline = deadline_of(call, node.timing)
         await node.read(local=False, min_revision=0, deadline=deadline)
@@ -118,7 +124,7 @@ class MaintenanceService:
         return raise_it or exists
 
     def _alarm(self, alarm: Alarm) -> tuple[int, pb.AlarmType]:
-        # Other alarms of the whole cluster are reported for the member that replies.
+        # A cluster-wide alarm that no client has raised is reported under this member's id.
         raised = alarm.kind in _RAISED.values()
         member = alarm.member if raised else alarm.member or self._node.member.id
         return member, _ALARMS[alarm.kind]
@@ -134,7 +140,7 @@ class MaintenanceService:
         return pb.StatusResponse(
             header=render.header(node),
             version=ETCD_VERSION,
-            # Clients expect these two of a server from 3.6 on.
+            # Clients expect the next two fields from a server of version 3.6 or later.
             storageVersion=CLUSTER_VERSION,
             downgradeInfo=pb.DowngradeInfo(),
             dbSize=state.size_bytes,
@@ -173,7 +179,7 @@ class MaintenanceService:
         )
 
     async def snapshot(self, stream: SnapshotStream) -> None:
-        """Sends a database of etcd with the current state, and then its hash."""
+        """Sends the current state as an etcd database file, followed by the file's SHA-256 hash."""
         node = self._node
         if await stream.receive() is None:
             return
@@ -222,7 +228,10 @@ class MaintenanceService:
 
 
 async def hash_keys(node: Node, revision: int) -> tuple[int, int]:
-    """Returns a 32-bit hash of the keys at a revision, and that revision. 0: the newest one. Raises EtcdError."""
+    """Returns a 32-bit hash of the keys at a revision, and that revision. Raises EtcdError.
+
+    A `revision` of 0 means the newest revision.
+    """
     state = node.state
     if revision <= 0:
         revision = state.revision

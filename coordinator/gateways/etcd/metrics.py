@@ -18,10 +18,10 @@ Handled = Mapping[tuple[str, str, str, str], int]
 
 
 class EtcdCollector(Collector):
-    """Reads the figures of a node at each request."""
+    """Reads the node's current values at each scrape."""
 
     def __init__(self, node: Node, measures: Measures, handled: Handled) -> None:
-        """`handled`: the number of finished calls, by kind, service, method and status."""
+        """`handled` has the number of finished calls, by kind, service, method and status."""
         self._node = node
         self._measures = measures
         self._handled = handled
@@ -39,36 +39,52 @@ class EtcdCollector(Collector):
             ),
             (
                 "server_quota_backend_bytes",
-                "Largest size of the state.",
+                "Maximum size of the stored data, as set by state_size_bytes_max.",
                 node.limits.state_size_bytes_max,
             ),
-            ("mvcc_db_total_size_in_bytes", "Size of the state.", state.size_bytes),
-            ("mvcc_db_total_size_in_use_in_bytes", "Size of the state.", state.size_bytes),
+            ("mvcc_db_total_size_in_bytes", "Size of the stored data.", state.size_bytes),
+            (
+                "mvcc_db_total_size_in_use_in_bytes",
+                "Size of the stored data; always equal to etcd_mvcc_db_total_size_in_bytes.",
+                state.size_bytes,
+            ),
             ("debugging_mvcc_keys_total", "Number of keys.", state.key_count),
             ("debugging_mvcc_watcher_total", "Number of watches on this member.", node.watch_count),
-            ("debugging_mvcc_current_revision", "Newest revision.", state.revision),
+            (
+                "debugging_mvcc_current_revision",
+                "Newest revision that this member has applied.",
+                state.revision,
+            ),
             (
                 "debugging_mvcc_compact_revision",
                 "Revision up to which history is compacted.",
                 compacted_revision(node),
             ),
-            ("debugging_lease_total", "Number of sessions.", state.session_count),
+            (
+                "debugging_lease_total",
+                "Number of sessions, which etcd calls leases.",
+                state.session_count,
+            ),
             (
                 "debugging_mvcc_slow_watcher_total",
-                "Number of watches that are behind.",
+                "Number of watches that lag behind the newest revision.",
                 self._measures.watches_behind,
             ),
-            ("server_proposals_pending", "Proposals without an outcome.", node.open_proposals),
+            (
+                "server_proposals_pending",
+                "Number of writes that this member has proposed and that still await their outcome.",
+                node.open_proposals,
+            ),
         ):
             yield GaugeMetricFamily(f"etcd_{name}", text, value=float(value))
         yield CounterMetricFamily(
             "etcd_server_proposals_committed",
-            "Number of committed entries.",
+            "Number of committed entries of the Raft log.",
             value=status.commit_index,
         )
         yield CounterMetricFamily(
             "etcd_server_proposals_applied",
-            "Number of applied entries.",
+            "Number of entries of the Raft log that this member has applied.",
             value=status.applied_index,
         )
         yield CounterMetricFamily(
@@ -78,7 +94,7 @@ class EtcdCollector(Collector):
         )
         yield CounterMetricFamily(
             "etcd_server_proposals_failed",
-            "Number of proposals that failed.",
+            "Number of writes that this member has proposed and that failed.",
             value=self._measures.proposals_failed.total(),
         )
         yield histogram(
@@ -88,7 +104,7 @@ class EtcdCollector(Collector):
         )
         handled = CounterMetricFamily(
             "grpc_server_handled",
-            "Number of finished calls.",
+            "Number of finished calls of etcd's API.",
             labels=["grpc_type", "grpc_service", "grpc_method", "grpc_code"],
         )
         for labels, count in sorted(self._handled.items()):

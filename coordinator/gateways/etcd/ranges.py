@@ -26,29 +26,29 @@ from coordinator.work.steps import TimeSlicer
 PAGE_SIZE_BYTES = 256 * 1024
 PAGE_KEYS = 1_000
 RUN_KEYS = 10_000
-"""Keys that are sorted without yielding to other tasks."""
+"""The maximum number of keys that are sorted without yielding to other tasks."""
 ATTEMPTS = 3
-"""Attempts to read the newest revision, if it is compacted while it is read."""
+"""How often a read of the newest revision is tried, if that revision is compacted during the read."""
 
 
 def oldest_revision(node: Node) -> int:
-    """Returns the oldest revision that etcd would read with this history.
+    """Returns the oldest revision that clients of etcd's API may read.
 
-    The state machine can also read the revision before it, up to which it was compacted.
+    The state machine can also read the revision before that, its own `compacted_revision`, but etcd would refuse to.
     """
     state = node.state
     return min(state.compacted_revision + 1, state.revision)
 
 
 def compacted_revision(node: Node) -> int:
-    """Returns the revision up to which history is compacted, by etcd's count; 0: it never was."""
+    """Returns the compacted revision as etcd would report it, or 0 if history was never compacted."""
     return oldest_revision(node) if node.state.compacted_revision else 0
 
 
 async def read(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResult, int]:
-    """Returns the result of a range, and the revision of the store at its beginning. Raises EtcdError.
+    """Returns the result of a range, and the revision of the store when the read began. Raises EtcdError.
 
-    A result that would exceed the size ends early, with `more` set.
+    A result that would exceed `size_bytes_max` is truncated, with `more` set.
     """
     slicer = TimeSlicer(node.user)
     await slicer.step()
@@ -77,8 +77,8 @@ def check_streamed(query: Range) -> None:
 async def stream(node: Node, query: Range) -> AsyncIterator[tuple[RangeResult, int | None]]:
     """Yields the result of a range in parts. Raises EtcdError.
 
-    The last part has `more` and `count`, and comes with the revision of the store at the beginning. All parts show the
-    same revision.
+    The last part has `more` and `count`, and comes with the revision of the store when the read began. All parts show
+    the same revision.
     """
     if 0 < query.revision < oldest_revision(node):
         raise errors.compacted()
@@ -152,7 +152,7 @@ async def _read(
 
 
 class _Reply:
-    """Collects the keys of a reply up to a size, but at least one."""
+    """Collects the keys of a reply up to a size limit. The first key is always accepted."""
 
     def __init__(self, query: Range, size_bytes_max: int) -> None:
         self.kvs: list[KeyValue] = []

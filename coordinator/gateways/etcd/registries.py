@@ -1,6 +1,7 @@
 """Copies the instances of etcd-based registries into the catalog.
 
-An operator names the key prefixes of these registries in `/system/registries/`.
+An operator configures each registry with an entry: a key below `/system/registries/` whose value names the registry's
+key prefix and layout.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ REPORTED_MAX = 10
 REASON_LENGTH_MAX = 400
 
 _RESERVED = ((b"", ROOT), (b"", b"/system/"))
-"""The prefixes that are taken without an entry."""
+"""The prefixes that no entry may overlap. Each is paired with an empty key, because it belongs to no entry."""
 
 
 class _Entry(msgspec.Struct, forbid_unknown_fields=True):
@@ -39,7 +40,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Registries:
-    """The leader's task that runs the mirror with the layouts of the present entries."""
+    """The leader's task that runs a `Mirror` for the registries that are currently configured."""
 
     def __init__(self, host: Host) -> None:
         system = host.acting_as(SYSTEM)
@@ -49,7 +50,7 @@ class Registries:
         """The entries that have no effect, each with the reason."""
 
     async def run(self) -> None:
-        """Starts the mirror again whenever the entries change, for ever."""
+        """Runs the mirror until cancelled, and restarts it whenever the entries change."""
         try:
             with follow_prefix(self._node, with_prefix(REGISTRIES)) as entries:
                 await entries.changed()
@@ -64,7 +65,7 @@ class Registries:
             self._ignored = {}
 
     def skipped(self) -> list[SkippedKey]:
-        """Returns the first entries and sources that have no effect. Only the leader has any."""
+        """Returns the first few entries and registry keys that were ignored. The list is empty except on the leader."""
         found = islice(chain(self._ignored.items(), self._mirror.skipped.items()), REPORTED_MAX)
         total = len(self._ignored) + len(self._mirror.skipped)
         return [SkippedKey(spell_key(key), why[:REASON_LENGTH_MAX], total) for key, why in found]
@@ -93,7 +94,7 @@ class Registries:
 
 
 def _layout_in(value: bytes, others: dict[bytes, Layout]) -> Layout:
-    """Reads the value of an entry. `others`: the layouts of earlier ones, by their keys. Raises ValueError."""
+    """Parses the value of an entry. `others` maps the keys of earlier entries to their layouts. Raises ValueError."""
     if len(value) > ENTRY_SIZE_BYTES_MAX:
         raise ValueError(f"its value is larger than {ENTRY_SIZE_BYTES_MAX} bytes")
     try:

@@ -13,7 +13,7 @@ from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnR
 
 
 def header(node: Node, revision: int | None = None) -> mvcc_pb2.ResponseHeader:
-    """Returns the header of a reply. `revision`: by default that of the store."""
+    """Returns the header of a reply. `revision` defaults to the current revision of the store."""
     return mvcc_pb2.ResponseHeader(
         cluster_id=node.state.cluster_id,
         member_id=node.member.id,
@@ -40,7 +40,7 @@ def encoded_header(node: Node, revision: int) -> bytes:
 
 @lru_cache(maxsize=1)
 def _encoded_header(cluster_id: int, member_id: int, term: int, revision: int) -> bytes:
-    """All reads between two writes have the same header."""
+    """Encodes a header. The last result is cached, because all reads between two writes have the same header."""
     return field(1, _encoded_constants(cluster_id, member_id, term) + varint_field(3, revision))
 
 
@@ -101,11 +101,12 @@ def event(event: Event, revision: int, prev_kv: bool) -> mvcc_pb2.Event:
 class TxnResponses:
     """Converts the results of a transaction, in the order in which its operations ran.
 
-    As in etcd, each part has the revision of the store at that point: it rises with the first write.
+    As in etcd, the response to each operation has the store's revision at that point. The revision increases with the
+    transaction's first write.
     """
 
     def __init__(self, revision: int) -> None:
-        """`revision`: that of the store after the transaction."""
+        """`revision` is the revision of the store after the transaction."""
         self._revision = revision
         self._before = revision
         self._written = False

@@ -35,7 +35,7 @@ def _is_cut(op: pb.RequestOp, reply: pb.ResponseOp) -> bool:
 
 
 def is_incomplete(request: pb.TxnRequest, response: pb.TxnResponse) -> bool:
-    """Returns whether a range has ended before its limit."""
+    """Returns whether a range result was truncated before it reached the client's limit."""
     return any(_is_cut(op, reply) for op, reply in _operations(request, response))
 
 
@@ -56,7 +56,8 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
                 and writes_earlier
                 and found.header.revision == response.header.revision
             ):
-                # No revision shows the keys between two writes.
+                # The range stays truncated: it ran between two writes of the transaction, and no revision has that
+                # state.
                 continue
             query = msgspec.structs.replace(query, revision=found.header.revision)
         try:

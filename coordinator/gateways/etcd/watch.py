@@ -29,13 +29,13 @@ from coordinator.work.scheduler import Kind, current_scheduler
 WatchStream = Stream[pb.WatchRequest, pb.WatchResponse | PartlyEncoded | EncodedMessage]
 
 EVENTS_SIZE_BYTES_MAX = 2 * 1024 * 1024
-"""The size of the events of one revision, above which they are sent in fragments, if the client accepts these."""
+"""If the events of one revision exceed this size, they are sent in fragments, provided that the client allows it."""
 
 FIRST_ID = 0
 INVALID_ID = -1
-"""In messages about the whole stream, or about a watch that was refused."""
+"""The watch id in messages about the whole stream, or about a watch that was refused."""
 DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
-"""Why a watch ends whose user may not read the keys: etcd sends the text of its client's error."""
+"""The `cancel_reason` if the user may not read the watched keys. etcd sends the full text of a gRPC error here."""
 
 
 @dataclass
@@ -46,11 +46,11 @@ class _WatchOptions:
     fragment: bool
     progress_notify: bool
     active: bool = False
-    """Whether events were sent since progress was last due."""
+    """Whether events were sent since the last periodic check for progress notifications."""
 
 
 class WatchService:
-    """Streams of events."""
+    """Serves watch streams."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -63,7 +63,7 @@ class WatchService:
         )
 
     async def watch(self, stream: WatchStream) -> None:
-        """Serves one stream until the client cancels it. It continues after the client has ended its side."""
+        """Serves one stream until the client cancels it. Events are still sent after the client has half-closed it."""
         handler = _StreamHandler(self._node, stream)
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(handler.close)
@@ -84,8 +84,8 @@ class _StreamHandler:
         self._options: dict[int, _WatchOptions] = {}
         self._next_id = 0
         self._progress_requested = False
-        # Held from taking events from the watches until all of them are sent. So whoever holds it knows that all events
-        # taken so far have been sent.
+        # This lock is held from taking events from the watches until all of them are sent. So whoever holds it knows
+        # that all events taken so far have been sent.
         self._writing = asyncio.Lock()
 
     def close(self) -> None:
@@ -163,16 +163,18 @@ class _StreamHandler:
         await self._send(watch_id, revision, created=True)
 
     async def _deny(self, request: pb.WatchCreateRequest) -> None:
-        """Refuses a watch, unless this member may have missed the right: then the watch waits for news.
+        """Refuses a watch for lack of permission, once this member is up to date.
 
-        Clients never repeat a refused watch, and ending the stream early would harm its other watches.
+        A member that lags may have missed the grant of the permission, so it waits until it has caught up, and checks
+        again. Failing at once is not an option: clients never retry a refused watch, and ending the stream early would
+        harm its other watches.
         """
         node = self._node
         if not node.freshness.may_have_missed_changes():
             await self._refuse(node.state.revision, DENIED)
             return
         while node.freshness.may_have_missed_changes():
-            # No event tells that a member has caught up after its start.
+            # Poll, because no event signals that a member has caught up after its start.
             await asyncio.sleep(node.timing.heartbeat_ms / 1000)
         await self._create(request)
 
@@ -205,9 +207,9 @@ class _StreamHandler:
     async def _send_delivery(self, watcher: Watcher, delivery: Delivery) -> None:
         assert not isinstance(delivery, Snapshot), "etcd's watches have no snapshots"
         if isinstance(delivery, Compacted):
-            # Before sending, as the client may then use the id again at once.
+            # Free the id before sending, because the client may reuse it as soon as it gets the message.
             del self._options[watcher.watch_id]
-            # In etcd, this is the oldest revision at which a new watch can start.
+            # In etcd, `compact_revision` is the oldest revision at which a new watch can start.
             await self._send(
                 watcher.watch_id, canceled=True, compact_revision=delivery.revision + 1
             )
@@ -222,7 +224,7 @@ class _StreamHandler:
     async def _send_batches(
         self, watch_id: int, options: _WatchOptions, delivery: list[MatchedBatch]
     ) -> None:
-        """Sends batches in messages of a limited size. Only fragments split a revision, if the client accepts them."""
+        """Sends batches in messages of a limited size. A revision is split only if the client accepts fragments."""
         if watch_id == FIRST_ID and not options.fragment:
             whole = self._shared_message(delivery, options.prev_kv)
             if whole is not None:
@@ -250,11 +252,12 @@ class _StreamHandler:
             await self._send_events(watch_id, delivery[-1].revision, events)
 
     def _shared_message(self, delivery: list[MatchedBatch], prev_kv: bool) -> EncodedMessage | None:
-        """Returns the message for the first watch of a stream, which is often the only one. All streams share it.
+        """Returns a cached message for the watch with FIRST_ID, or None if the events don't fit into one message.
 
-        None: the events do not fit into one message.
+        Many streams have only this watch, so streams that get the same events can share the encoded message.
         """
-        # Watches that get the same last batch also got the same ones before it, so their number identifies them.
+        # Watches that get the same last batch also get the same batches before it, so the cache key only needs the
+        # number of batches.
         last = delivery[-1]
         identity = ("etcd", prev_kv, self._node.term, len(delivery))
         made = last.rendered.get(identity)
@@ -300,8 +303,8 @@ class _StreamHandler:
     def _current(self, watcher: Watcher) -> bool:
         """Returns whether a watch got all events up to the revision of the store, and does not start after it.
 
-        This member may lag behind the one from which the client has the start revision. If progress of a watch were
-        lower than its start, the client would take it for a step back.
+        The client may have got its start revision from a member that is ahead of this member. A progress notification
+        below the start revision would look to the client like a step back.
         """
         return watcher.idle and watcher.next_revision <= self._node.state.revision + 1
 

@@ -18,21 +18,21 @@ from coordinator.state.view import filters, size_of
 from coordinator_common.printing import spell_key
 
 RANGES_MAX = 256
-"""At this number, the half with the fewest keys is forgotten."""
+"""When this number of ranges is reached, the half of them with the fewest keys is forgotten."""
 BOUNDS_SIZE_BYTES_MAX = 1024
 SAMPLED_KEYS = 4_096
-"""The keys of all ranges together from which their sizes are estimated."""
+"""The total number of keys that are sampled to estimate the sizes of all ranges."""
 REPORTED_SHARE = 0.8
-"""Of a limit."""
+"""A range is reported once it has reached this fraction of its limit."""
 REPORTED_MAX = 5
 ALL = Selector(b"", b"")
 
 _Use = Literal["read", "list", "delete"]
-"""`list` reads keys without their values."""
+"""How a client has used a range. `list` reads keys without their values."""
 
 
 class WholeRanges:
-    """Those that this member has served since its start."""
+    """The ranges that clients have read or deleted in one call since this member started."""
 
     def __init__(self, node: Node, has_clients: Callable[[], bool]) -> None:
         self._has_clients = has_clients
@@ -40,7 +40,10 @@ class WholeRanges:
         self._ranges: set[tuple[Selector, _Use]] = set()
 
     def note(self, op: Op) -> None:
-        """Takes an operation that the user may run. Both branches of a transaction count, as either may run later."""
+        """Records the ranges of an operation that has passed the permission check.
+
+        Both branches of a transaction count, as either may run later.
+        """
         for leaf in leaves_of(op):
             if isinstance(leaf, DeleteRange):
                 self._add(leaf.selector, "delete")
@@ -62,10 +65,11 @@ class WholeRanges:
         return found.count
 
     def large(self) -> list[LargeRange]:
-        """Returns the ranges that are closest to their limits, or beyond."""
+        """Returns the ranges that are closest to their limits, or have exceeded them."""
         if found := _fullest(self._measured(self._ranges)):
             return found
-        # Clients may have read their keys from another member, or before this one started.
+        # Assume that a client reads all keys. Its read may have gone to another member, or come before this member
+        # started.
         everything = _fullest(self._measured({(ALL, "read")})) if self._has_clients() else []
         return [replace(each, assumed=True) for each in everything]
 
