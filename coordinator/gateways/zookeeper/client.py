@@ -20,7 +20,7 @@ class Link(Protocol):
 
     @property
     def full(self) -> bool:
-        """Whether the client has to read before it should get more."""
+        """Whether the send buffer is full, because the client has not read enough."""
         ...
 
     def notify(self, event: bytes) -> None:
@@ -32,57 +32,58 @@ class Link(Protocol):
         ...
 
     def abort(self, reason: str) -> None:
-        """Closes the connection at once. `reason`: for the metrics."""
+        """Closes the connection at once. `reason` is the label under which the metrics count the disconnect."""
         ...
 
 
 class Client:
-    """Lasts as long as its connection. Times are those of the event loop."""
+    """The state of a client for the lifetime of one connection. Times are on the event loop's clock."""
 
     def __init__(self, caller: Caller, link: Link) -> None:
         self.caller = caller
         self.link = link
 
         self.proven: list[Identity] = []
-        """What the client has shown to be."""
+        """The identities that the client has proven, by its address, certificate or password."""
         self.identities: tuple[Identity, ...] = ()
-        """What ACLs are checked against."""
+        """The identities that ACLs are checked against: `proven`, plus SUPER if the client bypasses ACLs."""
         self.unrestricted = False
-        """Whether its user may read all keys."""
+        """Whether the client's user may read all keys."""
         self.imports = False
-        """Whether it was allowed to pass all ACLs for an import."""
+        """Whether the client was allowed to bypass all ACLs for an import."""
         self.sasl: Exchange | None = None
 
         self.session = 0
-        """0: the client has not got one yet."""
+        """The session id, or 0 if the client has no session yet."""
         self.password = b""
         self.timeout_s = 0.0
         self.resumes = False
         """Whether the session is from an earlier connection."""
         self.read_only = False
         self.writer: ZnodeWriter | None = None
-        """None until the session is attached to this connection in the log."""
+        """Proposes the client's writes. It is None until `Sessions.attach` has opened or resumed the session."""
         self.renewed_at = 0.0
-        """When the last renewal was sent that the leader confirmed."""
+        """The time at which the most recent confirmed renewal was sent to the leader."""
         self.renewal_due_since = 0.0
-        """0: no renewal waits for the leader."""
+        """The time since which a renewal has been waiting for the leader, or 0 if none is waiting."""
         self.renewal_planned = False
         self.renewal_timer: asyncio.TimerHandle | None = None
 
         self.watched: tuple[set[bytes], ...] = (set(), set(), set(), set())
         """The paths for each kind of watch."""
         self.watcher = ""
-        """The user to whose share they count."""
+        """The user whose share of the node's watch limit is charged for this client's watches."""
 
     def deadline(self, now: float) -> float:
         """Returns the deadline of a request.
 
-        The request also waits while there is no leader, because the only way to report that closes the connection.
+        The request also waits while there is no leader, because the only way to report a missing leader is to close the
+        connection.
         """
         return StaleWaitDeadline(now + self.timeout_s)
 
     def update_rights(self) -> None:
-        """Must be called when the client has proven more, and when accounts have changed."""
+        """Recomputes the client's rights. Call this after it has proven an identity, and after accounts change."""
         node = self.caller.node if self.caller.known else None
         self.unrestricted = node is not None and node.rights.root
         root = node is not None and self.unrestricted and node.state.accounts.enabled

@@ -34,18 +34,21 @@ if TYPE_CHECKING:
 
 UNANSWERED_MAX = 1_000
 UNANSWERED_BYTES = 4 << 20
-"""With more requests without a reply, or larger ones, no further ones are read."""
+"""No further requests are read while the unanswered requests reach UNANSWERED_MAX in number, or this total size."""
 OVERTAKEN_MAX = 32
-"""Reads that may wait in front of a write that is proposed. Their replies are made whether or not the client reads."""
+"""A write is not proposed while more reads than this are queued before it. Listings count as several reads.
+
+This limits memory, because the replies to these reads are built even if the client does not read from its socket.
+"""
 UNSENT_BYTES = 256 << 10
-"""With more data on the way to a client, no further requests are read."""
+"""No further requests are read while a client has more unsent data than this."""
 UNSENT_EVENTS_BYTES_MAX = 16 << 20
-"""A client that lets more events pile up is disconnected."""
+"""A client that lets more bytes of events than this pile up is disconnected."""
 PING_BYTES = 12
 UNREAD_BYTES = 64 << 10
-"""With more data that is not read yet, the client has to wait before it sends more."""
+"""If more received bytes than this wait to be parsed, the connection stops reading from its socket."""
 ANONYMOUS_FRAME_BYTES_MAX = 8 << 10
-"""Of a client that has no session yet, or has not logged in."""
+"""The maximum size of a frame from a client that has no session yet, or has not logged in."""
 
 _FOR_ANONYMOUS = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.WHO_AM_I, Op.CLOSE_SESSION})
 _NEED_MAJORITY = writes.OPS | {Op.SYNC, Op.RECONFIG}
@@ -66,19 +69,19 @@ class _PendingRequest:
         self.size = size
         self.began = began
         self.future: asyncio.Future[Any] | None = None
-        """None: a read, which is made when the requests before it have taken effect."""
+        """The future of the result. It is None for a read, which runs once earlier requests have taken effect."""
         self.weight = 0
-        """What it counts towards OVERTAKEN_MAX."""
+        """How much this request counts towards OVERTAKEN_MAX."""
         self.zxid = 0
-        """The revision at which a read was made; 0: it was not."""
+        """The revision at which a read was executed, or 0 if it has not been executed."""
         self.reply = b""
-        """Of a read that was made before the requests in front of it were answered."""
+        """The reply to a read that was executed before the earlier requests were answered."""
         self.events: list[bytes] | None = None
-        """Those that have to follow its reply."""
+        """The watch events that must be sent after this request's reply."""
 
 
 class Connection(asyncio.Protocol):
-    """Implements `Link`."""
+    """The connection of one ZooKeeper client. Implements `Link`."""
 
     def __init__(self, service: Service, caller: Caller) -> None:
         self._service = service
@@ -87,23 +90,23 @@ class Connection(asyncio.Protocol):
         self._frames = jute.Frames(ANONYMOUS_FRAME_BYTES_MAX)
         self._greeted = False
         self._held: tuple[int, Request, int] | None = None
-        """A request that is not begun before earlier ones are answered, with its number and size."""
+        """A request that can't begin yet (see `_begin`), with its xid and its size."""
         self._turns: deque[_PendingRequest] = deque()
         self._turns_size = 0
         self._turns_weight = 0
         self._awaited: _PendingRequest | None = None
-        """The turn whose future calls `_work`."""
+        """The pending request whose future calls `_work` when it is done."""
         self._unmade: deque[_PendingRequest] = deque()
-        """The reads that have no reply yet."""
+        """The queued reads that have not been executed yet."""
         self._early: deque[_PendingRequest] = deque()
-        """The reads that were made, and whose replies wait for earlier ones or are being encoded."""
+        """The executed reads whose replies wait for earlier replies, or are still being encoded."""
         self._task: asyncio.Task[bytes] | None = None
-        """A request that is carried out alone."""
+        """The task of a request that must not overlap with other requests of this connection."""
         self._pings: list[int] = []
         self._out: list[bytes] = []
         self._out_size = 0
         self._events_size = 0
-        """Of the events since the client has last read everything."""
+        """The total size of the events that were queued since the client last kept up with reading."""
         self._scheduled = False
         self._scheduler = current_scheduler()
         self._began = False
@@ -121,7 +124,7 @@ class Connection(asyncio.Protocol):
     # --- asyncio.Protocol -----------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
         self._service.connections[self] = None
@@ -145,7 +148,7 @@ class Connection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._full = False
-        # Its requests may not be read now, but it is alive.
+        # The client has read data, so it is alive. Renew its session, as its pings may be waiting unread.
         self.heard_at = now = self._loop.time()
         self._service.sessions.touch(self.client, now)
         self.schedule()
@@ -155,7 +158,7 @@ class Connection(asyncio.Protocol):
         self._service.forget(self)
         for future in (self._task, *(turn.future for turn in self._turns)):
             if future is not None and not future.cancel() and not future.cancelled():
-                future.exception()  # Otherwise asyncio logs it.
+                future.exception()  # asyncio logs exceptions that nobody retrieves.
         self._turns.clear()
 
     # --- Link -----------------------------------------------------------------------------------------
@@ -198,19 +201,19 @@ class Connection(asyncio.Protocol):
 
     @property
     def syncs(self) -> int:
-        """The number of those that are a `sync`."""
+        """The number of unanswered `sync` requests."""
         return sum(turn.request.op == Op.SYNC for turn in self._turns)
 
     @property
     def buffered_bytes(self) -> int:
-        """The size of unfinished requests, and of what was not sent yet."""
+        """The size of unfinished requests, and of unsent replies and events."""
         unsent = self._transport.get_write_buffer_size() if self._full else 0
         return self._frames.unread_bytes + self._turns_size + unsent
 
     # --- requests -------------------------------------------------------------------------------------
 
     def schedule(self) -> None:
-        """Goes on with the requests in a later turn."""
+        """Schedules `_work` for a later turn of the event loop."""
         if not self._scheduled:
             self._scheduled = True
             self._scheduler.turn(self.client.caller.node.user, Kind.REQUESTS).add_done_callback(
@@ -259,7 +262,10 @@ class Connection(asyncio.Protocol):
         return Excess(f"{what} before the login", error.size, most)
 
     def _has_time(self) -> bool:
-        """Whether to go on with another request. The first one never waits, as it may be a ping."""
+        """Returns whether this turn has time for another request.
+
+        The first request of a turn always runs, as it may be a ping.
+        """
         began, self._began = self._began, True
         return not began or self._scheduler.has_time()
 
@@ -315,7 +321,8 @@ class Connection(asyncio.Protocol):
         if SUPER in client.identities:
             frames.size_bytes_max += RESTORE_EXTRA_BYTES
         idle = known and not (self._turns or client.read_only or self._blocked())
-        # Without a writer, authentication was turned off before the client had logged in.
+        # Disconnect a client whose session does not exist. A client has no writer here if authentication was turned off
+        # before it had logged in.
         if idle and not (client.writer and self._service.node.state.session(client.session)):
             self.abort("session_ended")
         while not self._blocked() and (self._held is not None or frames.unread_bytes):
@@ -346,13 +353,13 @@ class Connection(asyncio.Protocol):
             return xid, _Refused(0, Error.MARSHALLING_ERROR, op), len(frame)
 
     def _begin(self, xid: int, request: Request, size: int) -> bool:
-        """Begins a request; returns False if it has to wait for the replies to earlier ones, or for news."""
+        """Begins a request. Returns False if it must wait for earlier replies, or for a stale member to catch up."""
         op, client = request.op, self.client
         if op in self._service.reads:
             if op == Op.PING and self._ping_waits():
                 self._pings.append(xid)
             elif op != Op.PING and self._service.stale.is_set() and not client.read_only:
-                # The protocol can't mark a reply as old.
+                # The protocol can't mark a reply as stale, so the read waits until this member is current.
                 self._service.awaiting_news[self] = None
                 return False
             elif self._turns:
@@ -395,7 +402,10 @@ class Connection(asyncio.Protocol):
         return await self._service.carry_out(self.client, request)
 
     def _ping_waits(self) -> bool:
-        """Whether the reply to a ping has to wait for the leader: it tells the client that its session is safe."""
+        """Returns whether the reply to a ping must wait until the leader has confirmed the session's renewal.
+
+        The client takes the reply as proof that its session is alive.
+        """
         client = self.client
         return (
             client.writer is not None
@@ -425,7 +435,7 @@ class Connection(asyncio.Protocol):
     # --- replies --------------------------------------------------------------------------------------
 
     def _read(self, xid: int, request: Request, zxid: int) -> bytes | asyncio.Task[bytes]:
-        """Makes a read. Returns its reply, or the task that encodes the body of a long one."""
+        """Executes a read. Returns the reply or, if the reply is long, the task that encodes its body."""
         try:
             body = self._service.reads[request.op](self.client, request)
             return replies.reply(xid, zxid, 0, body) if isinstance(body, bytes) else body
@@ -435,7 +445,7 @@ class Connection(asyncio.Protocol):
             return replies.reply(xid, zxid, writes.code_of(error) or Error.SYSTEM_ERROR)
 
     def _read_early(self, last: _PendingRequest) -> None:
-        """Makes the reads up to `last`, because the write that follows them is about to be applied."""
+        """Executes the reads up to `last`, because the write that follows them is about to be applied."""
         if self._closing:
             return
         self._service.watches.catch_up()
@@ -445,7 +455,7 @@ class Connection(asyncio.Protocol):
             self._keep(turn, self._read(turn.xid, turn.request, zxid), zxid)
 
     def _keep(self, turn: _PendingRequest, reply: bytes | asyncio.Task[bytes], zxid: int) -> None:
-        """Takes a read that was made, but can't be answered yet. Later events wait for its reply."""
+        """Stores the result of a read that can't be answered yet. Later events wait for its reply."""
         turn.zxid, turn.events = zxid, []
         self._early.append(turn)
         if isinstance(reply, bytes):
@@ -456,7 +466,7 @@ class Connection(asyncio.Protocol):
             turn.future = reply
 
     def _answer_turns(self) -> None:
-        """Answers the first requests, as far as they are done."""
+        """Answers the pending requests in order, up to the first request that is not done."""
         turns, now = self._turns, self._loop.time()
         revision = self._service.node.state.revision
         while turns and not self._closing:
@@ -470,7 +480,7 @@ class Connection(asyncio.Protocol):
             if self._out_size > UNSENT_BYTES or (future is None and not self._has_time()):
                 self.schedule()
                 return
-            # A client takes a zxid as the promise that it has got the events up to there.
+            # A client assumes that it has all events up to a reply's zxid, so stay below the events that are held back.
             self.zxid = self._early[0].zxid if self._early else revision
             if future is not None:
                 self._answer(turn, future)
@@ -534,7 +544,8 @@ class Connection(asyncio.Protocol):
             if self._transport.get_extra_info("ssl_object") is None:
                 self._transport.write(b"".join(out))
             else:
-                # After each message, kazoo waits for its socket. It would overlook a second one in the same TLS record.
+                # Send each message in its own TLS record. kazoo waits for its socket after each message, so it would
+                # overlook a second message in the same record.
                 for message in out:
                     self._transport.write(message)
         if not (self._full or self._early):
@@ -542,7 +553,7 @@ class Connection(asyncio.Protocol):
 
 
 class _Refused(Request, gc=False):
-    """Stands for a request that is answered with an error, in its turn."""
+    """A placeholder for a refused request, so that its error is sent in the order of requests."""
 
     code: int
     refused_op: int
@@ -550,4 +561,7 @@ class _Refused(Request, gc=False):
 
 _ENDING = writes.ENDING | {Error.AUTH_FAILED, Error.UNIMPLEMENTED}
 _NOT_REFUSED = frozenset({Op.AUTH, Op.SASL, Op.SET_WATCHES, Op.SET_WATCHES2})
-"""Clients ignore most errors of these requests, and would go on without their rights or watches."""
+"""The requests whose failure closes the connection without a reply, unless the error is AUTH_FAILED.
+
+Clients ignore most errors of these requests, and would continue without their rights or watches.
+"""

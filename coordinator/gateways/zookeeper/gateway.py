@@ -1,4 +1,4 @@
-"""ZooKeeper's client protocol at an address of its own, for the keys below a prefix. DESIGN.md explains it."""
+"""Serves ZooKeeper's client protocol at `zookeeper_address`, for the keys below a prefix. See DESIGN.md."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ def setup(host: Host) -> None:
         "zookeeper_address",
         partial(Connection, service),
         limit="zookeeper_connections_max",
-        # A stale member only takes four-letter words and read-only clients, and keeps others by their own timeouts.
+        # The gateway handles staleness itself. A stale member accepts only four-letter words and read-only clients, and
+        # keeps the existing connections for as long as their session timeouts allow.
         last_state=True,
     )
     host.task("ZooKeeper: renew sessions", service.sessions.renew)

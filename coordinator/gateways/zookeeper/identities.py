@@ -20,7 +20,7 @@ from coordinator.state.model import Identity
 
 IDENTITIES_MAX = 32
 NAME_SIZE_BYTES_MAX = 256
-"""Identities are part of each write in the log."""
+"""The number and size of identities are limited because each write stores its client's identities in the log."""
 
 _ATTRIBUTES = {
     "commonName": "CN",
@@ -44,14 +44,14 @@ def identify(client: Client) -> None:
 
 
 def subject_of(certificate: Mapping[str, Any]) -> str:
-    """Returns the subject of a certificate, which `ssl` has described, in the form of RFC 2253."""
+    """Returns the subject of a certificate from `SSLSocket.getpeercert`, in the form of RFC 2253."""
     names = reversed(certificate.get("subject", ()))
     return ",".join("+".join(_attribute(*each) for each in name) for name in names)
 
 
 def _attribute(kind: str, value: str) -> str:
     if kind == "emailAddress" and len(encoded := value.encode()) < 128:
-        # The RFC has no keyword for it, so it is written as its OID and an IA5String.
+        # The RFC has no keyword for this attribute, so it is written as its OID and an IA5String.
         return f"1.2.840.113549.1.9.1=#16{len(encoded):02x}{encoded.hex()}"
     escaped = re.sub(r'[,+"\\<>;=#]|^ | $', r"\\\g<0>", value)
     return f"{_ATTRIBUTES.get(kind, kind)}={escaped}"
@@ -60,7 +60,7 @@ def _attribute(kind: str, value: str) -> str:
 async def authenticate(
     client: Client, request: Auth, passwords: Mapping[str, str], logins: Logins
 ) -> bytes:
-    """Carries out `addauth` or a step of SASL, with these passwords. Raises Refusal and RequestError."""
+    """Carries out `addauth` or a step of SASL. `passwords` are for SASL. Raises Refusal and RequestError."""
     try:
         if request.op == Op.SASL:
             return jute.buffer(await _sasl_step(client, request.secret, passwords, logins))
@@ -85,7 +85,7 @@ async def _add_auth(client: Client, request: Auth) -> None:
     elif request.scheme != b"ip" and not (
         request.scheme == b"x509" and client.caller.peer_certificate
     ):
-        # The address and the certificate need no proof, but clients may ask for them.
+        # Refuse all other schemes. `ip` and `x509` need no `addauth`, but are accepted because clients may send it.
         raise Refusal(Error.AUTH_FAILED)
 
 
@@ -99,7 +99,8 @@ async def _sasl_step(
         client.sasl = Exchange(passwords)
         return client.sasl.challenge()
     user, last = exchange.verify(token)
-    # The file has passwords of the cluster's users. So a wrong proof is a failed login, with the same limits.
+    # The JAAS file has passwords of the cluster's users. So a wrong proof counts as a failed login, and the limits on
+    # failed logins apply.
     accounts = client.caller.node.state.accounts
     if not _has_user(client):
         await client.caller.log_in(user, passwords[user] if last else secrets.token_hex())

@@ -13,7 +13,7 @@ from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 SIZE_BYTES_MAX = 64 * 1024
-"""A larger znode is no instance."""
+"""A znode with more data than this is not listed as an instance."""
 
 _STATUSES = {
     "": "passing",
@@ -22,11 +22,14 @@ _STATUSES = {
     "OUT_OF_SERVICE": "maintenance",
     "DOWN": "critical",
 }
-"""By Spring's `instance_status`, in upper case. Any other is `unknown`, because Spring's balancer does not call it."""
+"""Maps Spring's `instance_status`, in upper case, to the catalog's state.
+
+Any other status becomes `unknown`, because Spring's load balancer does not call such an instance.
+"""
 
 
 def list_instances(host: Host, settings: ZooKeeperSettings) -> None:
-    """Lets the leader follow the znodes SERVICE/ID below `zookeeper_services_path`."""
+    """Adds the leader's task that mirrors the znodes SERVICE/ID below `zookeeper_services_path` into the catalog."""
     prefix = f"{settings.zookeeper_prefix}{settings.zookeeper_services_path}/".encode()
     catalog = host.acting_as(SYSTEM).catalog
     mirror = Mirror("zookeeper", lambda user: host.acting_as(user).node, catalog, root=prefix)
@@ -64,7 +67,7 @@ def registration_of(service: str, id: str, data: bytes) -> registration.Registra
 
 
 def _start_of(data: bytes) -> object:
-    """Returns what tells the runs of a program apart: the start time that Curator stores, or else the whole data."""
+    """Returns a value that identifies one run of a program: Curator's registration time, or else the whole data."""
     fields = parse_object(data) if len(data) <= SIZE_BYTES_MAX else None
     return _object(fields).get("registrationTimeUTC") or data
 

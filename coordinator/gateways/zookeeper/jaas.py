@@ -2,7 +2,7 @@
 
     Server { some.Module required user_ann="password" user_bob=word; };
 
-Messages never quote the file, as any part of it may be a password.
+Error messages never quote the file, as any part of it may be a password.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def read_passwords(path: str) -> dict[str, str]:
 
 
 class _Parser:
-    """Its methods raise ConfigError."""
+    """Parses the content of a JAAS file. The methods raise ConfigError if it is invalid."""
 
     def __init__(self, path: str, content: str) -> None:
         self._path = path

@@ -11,7 +11,7 @@ from coordinator.gateways.zookeeper.protocol import FrameTooLarge, ProtocolError
 INT = struct.Struct("!i")
 NULL = INT.pack(-1)
 ITEMS_MAX = 50_000
-"""The items in all lists of one message."""
+"""The maximum total number of items in all lists of one message."""
 
 ItemT = TypeVar("ItemT")
 
@@ -19,7 +19,7 @@ _pack_int, _unpack_int = INT.pack, INT.unpack_from
 
 
 class Frames:
-    """Cuts a stream into frames, each of which follows its length."""
+    """Splits a stream of bytes into length-prefixed frames."""
 
     __slots__ = ("_at", "_data", "_later", "_missing", "size_bytes_max", "unread_bytes")
 
@@ -28,7 +28,8 @@ class Frames:
         self.unread_bytes = 0
         self._data = b""
         self._at = 0
-        # What has arrived after `_data`; joined only once it completes a frame, so that copying stays linear.
+        # The bytes that arrived after `_data`. They are appended only once they complete a frame, so that the cost of
+        # copying stays linear.
         self._later = bytearray()
         self._missing = 4
 
@@ -45,7 +46,7 @@ class Frames:
         return (self._data[self._at : self._at + 4] + self._later[:4])[:4]
 
     def next(self) -> bytes | None:
-        """Returns the next frame; None if it is not complete. Raises ProtocolError as soon as its length is known."""
+        """Returns the next frame, or None if it is incomplete. Raises ProtocolError as soon as a length is invalid."""
         while self.unread_bytes >= self._missing:
             data, at = self._data, self._at
             if len(data) - at < self._missing:
@@ -124,7 +125,7 @@ class Reader:
         return self._take(self.left)
 
     def count(self, items: int) -> None:
-        """Counts items of a list before they are read."""
+        """Counts the items of a list towards ITEMS_MAX, before they are read."""
         self._items += items
         if self._items > ITEMS_MAX:
             raise ProtocolError(f"a message has more than {ITEMS_MAX} items")

@@ -30,14 +30,15 @@ _ERRORS = {
 def configuration(node: UserNode) -> bytes:
     """Returns the data of `/zookeeper/config`, which is empty on a single server.
 
-    There is no port for elections. Addresses for clients are left out, so Curator keeps those that it was given.
+    The election port is 0, because members have no such port. Client addresses are left out, so Curator keeps the
+    connection string that it was given.
     """
     servers = _servers(node)
     return b"" if servers.count(b"\n") < 2 else servers + b"version=%x" % zlib.crc32(servers)
 
 
 def server_ids(ids: Iterable[int]) -> dict[int, int]:
-    """Returns a different number of 31 bits for the id of each member, as tools such as Solr parse no longer ones.
+    """Maps each member id to a unique 31-bit number, because tools such as Solr can't parse larger ids.
 
     An id that fits stays as it is.
     """
@@ -61,7 +62,7 @@ def _servers(node: UserNode) -> bytes:
 
 
 async def reconfigure(node: UserNode, request: Reconfig) -> None:
-    """Makes the one change of the members that a request asks for. Raises Refusal and RequestError."""
+    """Changes the members as requested. Only one change at a time is allowed. Raises Refusal and RequestError."""
     node.require_root()
     deadline = node.timing.deadline()
     await node.read(local=False, min_revision=0, deadline=deadline)
@@ -83,7 +84,7 @@ async def reconfigure(node: UserNode, request: Reconfig) -> None:
 def _changes(peers: Mapping[int, Peer], request: Reconfig) -> list[MemberChange]:
     if bool(request.members) == bool(request.joining or request.leaving):
         raise Refusal(Error.BAD_ARGUMENTS)
-    # A request may name a member by its number or by its id.
+    # A request may name a member by its number from `server_ids`, or by its full id.
     known = {number: id for id, number in server_ids(peers).items()}
     wanted = [_peer(item, known) for item in _items(request.members or request.joining)]
     if request.members:
@@ -96,7 +97,7 @@ def _changes(peers: Mapping[int, Peer], request: Reconfig) -> list[MemberChange]
     changes: list[MemberChange] = [Remove(id) for id in sorted(leaving)]
     for peer in wanted:
         now = peers.get(peer.id)
-        # A new member must catch up before it may vote, and a voter stays one.
+        # Refuse to add a member as a voter, because it must catch up first. Also refuse to demote a voter.
         if peer.voter if now is None else now.voter and not peer.voter:
             raise Refusal(Error.BAD_ARGUMENTS)
         if now is None:

@@ -12,7 +12,7 @@ from coordinator.metrics.families import counter
 
 
 class ZooKeeperMetrics(Collector):
-    """The figures since the node started."""
+    """Collects the gateway's metrics. The counters begin when the node starts."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -32,11 +32,13 @@ class ZooKeeperMetrics(Collector):
         )
         yield CounterMetricFamily(
             "coordinator_zookeeper_events",
-            "Events that were sent to ZooKeeper's clients.",
+            "Watch events that were sent to ZooKeeper's clients.",
             value=service.watches.events_sent,
         )
         yield GaugeMetricFamily(
-            "coordinator_zookeeper_znodes", "Znodes.", value=service.node.state.znodes.total
+            "coordinator_zookeeper_znodes",
+            "Number of znodes.",
+            value=service.node.state.znodes.total,
         )
         yield counter(
             "coordinator_zookeeper_disconnects",

@@ -10,13 +10,16 @@ COMPATIBLE_VERSION = "3.9.0"
 """The release of ZooKeeper whose protocol is served; clients choose features by it."""
 
 EVENT_XID = -1
-"""Marks a watch event, in the field in which a reply has the number of its request."""
+"""The xid that marks a watch event. A reply has the xid (sequence number) of its request in the same field."""
 PASSWORD_SIZE_BYTES = 16
 IMPORT_SCHEME = "coordinator-import"
-"""With this scheme of `addauth`, `import-zookeeper` asks to pass all ACLs."""
+"""With this scheme of `addauth`, `import-zookeeper` asks to bypass all ACLs."""
 RESTORED_TIME_MS_MAX = (1 << 62) - 1
 RESTORE_EXTRA_BYTES = 4096
-"""What a super user's requests may have above the limit, so that the largest data fits with its ACL and its numbers."""
+"""The number of bytes by which a super user's request may exceed the size limit.
+
+This lets an import restore a znode of the largest size together with its ACL, versions and times.
+"""
 
 
 class Op(enum.IntEnum):
@@ -51,7 +54,7 @@ class Op(enum.IntEnum):
     SET_WATCHES2 = 105
     ADD_WATCH = 106
     WHO_AM_I = 107
-    # Our own, for `import-zookeeper`.
+    # These requests are Coordinator's extensions, for `import-zookeeper`.
     RESTORE = 20_001
     LIMITS = 20_002
 
@@ -84,7 +87,7 @@ class Error(enum.IntEnum):
 
 
 class ProtocolError(Exception):
-    """The bytes of a client are not valid."""
+    """A client has sent bytes that violate the protocol."""
 
 
 class FrameTooLarge(ProtocolError):
@@ -99,6 +102,6 @@ class Refusal(Exception):
     """A request is answered with an error."""
 
     def __init__(self, code: int, excess: Excess | None = None) -> None:
-        """`excess`: if the reason is a limit."""
+        """`excess` describes the exceeded limit, if a limit is the reason for the refusal."""
         self.code = code
         self.excess = excess

@@ -21,13 +21,13 @@ from coordinator.work.steps import TimeSlicer
 
 MULTI_REPLY_SIZE_BYTES_MAX = 4 << 20
 MULTI_CHILDREN_MAX = 10_000
-"""The children that one multi of reads may list."""
+"""The maximum total number of children that one `multiRead` may list."""
 CHILDREN_AT_ONCE = 2_000
-"""More children of a znode are listed in steps."""
+"""If a znode has more children than this, they are listed in steps, between which other tasks run."""
 NAMES_PER_STEP = 250
 
 Body = bytes | asyncio.Task[bytes]
-"""A task encodes a long one, which shows the state of the time when the handler was called."""
+"""The body of a reply, or a task that encodes a long body from the state at the time of the handler's call."""
 Handler = Callable[[Client, Any], Body]
 """Returns the body of the reply to a request. Raises Refusal and RequestError."""
 FoundT = TypeVar("FoundT")
@@ -36,7 +36,7 @@ _stat = replies.STAT.pack
 
 
 class Reads:
-    """The handlers of these requests."""
+    """The handlers of read requests."""
 
     def __init__(self, watches: Watches) -> None:
         self._watches = watches

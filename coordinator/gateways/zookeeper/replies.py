@@ -9,7 +9,10 @@ from coordinator.gateways.zookeeper.jute import INT, buffer
 from coordinator.gateways.zookeeper.protocol import EVENT_XID, PASSWORD_SIZE_BYTES
 
 STAT = struct.Struct("!qqqqiiiqiiq")
-"""czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeralOwner, dataLength, numChildren, pzxid."""
+"""A znode's stat.
+
+Its fields are czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeralOwner, dataLength, numChildren, pzxid.
+"""
 
 _HEADER = struct.Struct("!iiqi")
 _CONNECTED = struct.Struct("!iiq")
@@ -21,13 +24,13 @@ MULTI_END = _PART.pack(-1, True, -1)
 
 
 def connected(timeout_ms: int, session: int, password: bytes, read_only: bool | None) -> bytes:
-    """Returns the frame that accepts a client. `read_only` None: the client does not know this field."""
+    """Returns the frame that accepts a client. `read_only` is None if the client did not send that field."""
     last = b"" if read_only is None else bytes([read_only])
     return buffer(_CONNECTED.pack(0, timeout_ms, session) + buffer(password) + last)
 
 
 def expired(read_only: bool | None) -> bytes:
-    """Returns the frame that tells a client that connects that its session has ended."""
+    """Returns the frame that tells a connecting client that its session has ended."""
     return connected(0, 0, bytes(PASSWORD_SIZE_BYTES), None if read_only is None else False)
 
 

@@ -25,14 +25,14 @@ class Connect(msgspec.Struct, gc=False):
     last_zxid: int
     timeout_ms: int
     session: int
-    """0: a new one."""
+    """The id of the session to resume, or 0 to open a new session."""
     password: bytes
     read_only: bool | None
-    """Whether the client accepts a server without a majority. None: it does not know this field."""
+    """Whether the client accepts a server without a majority, or None if the client did not send this field."""
 
 
 class Request(msgspec.Struct, gc=False):
-    """A request; of this class itself if it has no fields, or its kind is not known."""
+    """The base class of requests. It is used directly for requests without fields, and for unknown operations."""
 
     op: int
 
@@ -78,7 +78,7 @@ class SetAcl(Request, gc=False):
 
 
 class Restore(Request, gc=False):
-    """Creates or replaces a znode with the numbers that it has in another ensemble; see `RestoreZnode`."""
+    """Creates or replaces a znode with the versions and times that it has in another ensemble; see `RestoreZnode`."""
 
     path: bytes
     data: bytes | None
@@ -98,7 +98,7 @@ class Multi(Request, gc=False):
 
 
 class WatchChange(Request, gc=False):
-    """Adds, checks or removes a watch; the meaning of `mode` depends on which."""
+    """Adds, checks or removes a watch; the meaning of `mode` depends on `op`."""
 
     path: bytes
     mode: int
@@ -108,14 +108,17 @@ class SetWatches(Request, gc=False):
     """The watches that a client had on its last connection."""
 
     zxid: int
-    """The newest that it has seen."""
+    """The newest zxid that the client has seen."""
     lists: bytes
-    """Still encoded, as only the size of a frame limits them: the C client sends all its watches in one request."""
+    """The lists of watched paths, which `paths` decodes lazily.
+
+    Only the size of a frame limits their length, because the C client sends all its watches in one request.
+    """
 
     def paths(self) -> Iterator[tuple[int, bytes]]:
-        """Yields each path after the number of its list. Raises ProtocolError.
+        """Yields pairs of a list's index and a path in that list. Raises ProtocolError.
 
-        The lists are those of watches for data, existence and children, and of persistent and recursive ones.
+        The lists hold, in this order, the data, existence, child, persistent and recursive watches.
         """
         reader = Reader(self.lists)
         for number in range(3 if self.op == Op.SET_WATCHES else 5):
@@ -124,7 +127,7 @@ class SetWatches(Request, gc=False):
 
 
 class Auth(Request, gc=False):
-    """Credentials; a step of SASL has no scheme."""
+    """An `addauth` request, or a step of SASL. For SASL, `scheme` is empty."""
 
     scheme: bytes
     secret: bytes
@@ -148,7 +151,7 @@ def decode_connect(frame: bytes) -> Connect:
 
 
 def decode_header(frame: bytes) -> tuple[int, int]:
-    """Returns the number and the kind of the request in a later frame. Raises ProtocolError."""
+    """Returns the xid and the operation code of any frame after the first. Raises ProtocolError."""
     if len(frame) < _HEADER.size:
         raise ProtocolError("a request has no header")
     return _HEADER.unpack_from(frame)
@@ -206,7 +209,7 @@ def _restore(op: int, reader: Reader) -> Restore:
 
 
 def encode_restore(request: Restore) -> bytes:
-    """Returns the fields of the one request that this program also sends."""
+    """Encodes the fields of a `Restore` request, which `import-zookeeper` sends."""
     numbers = request.version, request.aversion, request.ctime, request.mtime, request.created
     head = buffer(request.path) + buffer(request.data) + replies.acl(request.acl)
     return head + struct.pack("!iiqqi?", *numbers, request.ephemeral)

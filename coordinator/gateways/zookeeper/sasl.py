@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from coordinator.gateways.zookeeper.protocol import Error, Refusal
 
 REALM = b"zk-sasl-md5"
-"""What ZooKeeper's clients expect as the realm and the name of the server."""
+"""The value that ZooKeeper's clients expect as the realm and the name of the server."""
 RESPONSE_SIZE_BYTES_MAX = 4096
 
 _DIRECTIVE = re.compile(
@@ -27,7 +27,7 @@ class Exchange:
         self._nonce = secrets.token_hex(20).encode()
 
     def challenge(self) -> bytes:
-        """Returns the first message."""
+        """Returns the server's challenge, which is the first message of the exchange."""
         form = b'realm="%s",nonce="%s",qop="auth",charset=utf-8,algorithm=md5-sess'
         return form % (REALM, self._nonce)
 
@@ -48,7 +48,7 @@ class Exchange:
             or fields.get(b"authzid", name) != name
         ):
             return user, b""
-        # The RFC demands Latin-1 where that is possible, but not all clients follow it.
+        # Try both encodings: the RFC demands Latin-1 where that is possible, but not all clients follow it.
         for encode in (_latin_1_if_possible, str.encode):
             secret = _md5(encode(user), fields.get(b"realm", b""), encode(password))
             if hmac.compare_digest(

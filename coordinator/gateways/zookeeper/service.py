@@ -40,7 +40,7 @@ _SETTINGS = {
     "watches": "watches_max",
     "sessions": "sessions_max",
 }
-"""By the reason of an error, or by what a user holds its share of."""
+"""The settings that define each limit, by an error's reason or by the resource whose per-user share was exceeded."""
 
 log = structlog.get_logger()
 
@@ -51,7 +51,7 @@ class Service:
     def __init__(
         self, node: UserNode, settings: ZooKeeperSettings, logins: Logins, measures: Measures
     ) -> None:
-        """`node`: the gateway's own, which may do everything. Raises ConfigError."""
+        """`node` acts as the system user, which has all rights. Raises ConfigError."""
         self.node: UserNode = node
         self.settings = settings
         self.measures = measures
@@ -66,7 +66,7 @@ class Service:
         self.reads = self._reads.handlers
         self.connections: dict[Connection, None] = {}
         self.disconnects = Counter[str]()
-        """Connections that the node has closed, by the reason."""
+        """The number of connections that the node has closed, by reason."""
         file = settings.zookeeper_sasl_file
         self._passwords = jaas.read_passwords(file) if file else {}
         self._loop = asyncio.get_running_loop()
@@ -92,7 +92,7 @@ class Service:
                 connection.client.update_rights()
 
     def traffic(self) -> Traffic:
-        """Returns the figures of all connections since the node started."""
+        """Returns the total traffic of all connections since the node started."""
         total = replace(self._former_traffic)
         for connection in self.connections:
             total.add(connection.traffic)
@@ -128,7 +128,7 @@ class Service:
         raise Refusal(Error.BAD_ARGUMENTS if request.op == Op.SYNC else Error.UNIMPLEMENTED)
 
     def _limits(self, client: Client) -> bytes:
-        """Tells an import what fits, as a request that is too large only ends its connection."""
+        """Returns the size limits as JSON. An import needs them, as an oversized request just closes its connection."""
         if SUPER not in client.identities:
             raise Refusal(Error.NO_AUTH)
         limits, state = self.node.limits, self.node.state
@@ -158,7 +158,7 @@ class Service:
             connection.flush()
 
     def refused(self, client: Client, error: RequestError) -> None:
-        """Notes why a client got no session: the protocol has no way to tell it."""
+        """Counts and logs why a client got no session, because the protocol can't tell the client."""
         self.disconnects[error.reason.lower()] += 1
         if (excess := self.excess_of(error)) is not None:
             count, most = self.node.state.session_count, self.node.limits.sessions_max
@@ -171,7 +171,7 @@ class Service:
 
     @staticmethod
     def excess_of(error: RequestError) -> Excess | None:
-        """Returns the limit because of which the node has refused a request, if that is the reason."""
+        """Returns the exceeded limit that caused an error, or None if the error has another cause."""
         if error.status is not Status.RESOURCE_EXHAUSTED:
             return None
         shared = error.reason == "SHARE_EXCEEDED"
@@ -179,7 +179,7 @@ class Service:
         return Excess(error.message, setting=_SETTINGS.get(cause, ""))
 
     def forget(self, connection: Connection) -> None:
-        """Takes a connection that has ended. Its session lasts until its timeout."""
+        """Cleans up after a closed connection. The client's session lasts until its timeout."""
         del self.connections[connection]
         self.awaiting_news.pop(connection, None)
         self._former_traffic.add(connection.traffic)
@@ -189,7 +189,7 @@ class Service:
     # --- regular checks -------------------------------------------------------------------------------
 
     async def check_regularly(self) -> None:
-        """Closes the connections that may not stay, for ever."""
+        """Periodically closes connections that are silent, buffer too much or have a session problem. Never returns."""
         pause_s = min(CHECK_PAUSE_S, self.sessions.timeout_ms_min / 1000 / 8)
         while True:
             due = self._loop.time() + pause_s
@@ -197,7 +197,7 @@ class Service:
             self.watches.tidy()
             self._check_configuration()
             self._limit_buffers()
-            # After a pause of this process, what clients have sent meanwhile is read first.
+            # Skip the check if this process was paused, so that it first reads what clients have sent meanwhile.
             if self._loop.time() - due < pause_s:
                 self._check_clients(self._loop.time())
 

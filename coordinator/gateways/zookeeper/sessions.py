@@ -22,10 +22,10 @@ from coordinator.state.model import session_id
 from coordinator.thresholds import PROMISE_SHARE
 
 PASSWORD_HASH = "zookeeper.password-sha256"
-"""In the metadata of a session."""
+"""The key under which a session's metadata stores the hash of the session's password."""
 
 RENEW_AFTER = 1 / 6
-"""The part of its timeout after which a session is renewed again. Idle clients ping after a third."""
+"""The fraction of its timeout after which a session is renewed. Idle clients ping after a third of the timeout."""
 RENEWAL_PAUSE_S = 0.1
 """The time in which renewals are gathered for one message to the leader."""
 ATTEMPT_S = 2.0
@@ -42,7 +42,7 @@ class Sessions:
     """The sessions that are attached to connections of this node."""
 
     def __init__(self, node: UserNode, settings: ZooKeeperSettings) -> None:
-        """`node`: the gateway's own, which may do everything."""
+        """`node` acts as the system user, which has all rights."""
         self._node = node
         self._prefix = settings.zookeeper_prefix.encode()
         least, most = node.limits.session_ttl_ms_min, node.limits.session_ttl_ms_max
@@ -93,8 +93,8 @@ class Sessions:
     async def attach(self, client: Client) -> None:
         """Opens the session of a client in the log, or moves it to this connection. Raises Expired and RequestError.
 
-        Does nothing until the client is known: it can log in only after it has got the id of its session, and
-        anonymous clients must not write to the log.
+        Does nothing until the client is authenticated. A client can log in only after it has got the id of its session,
+        and anonymous clients must not write to the log.
         """
         if client.writer is not None or client.read_only or not client.caller.known:
             return
@@ -150,7 +150,7 @@ class Sessions:
     # --- renewals -------------------------------------------------------------------------------------
 
     def touch(self, client: Client, now: float) -> None:
-        """Sees to it that the session of a client, which has just sent something, is renewed."""
+        """Schedules a renewal of the session of a client that has just shown activity."""
         if client.renewal_planned or client.writer is None:
             return
         client.renewal_planned = True
@@ -199,7 +199,7 @@ class Sessions:
                 client.link.abort("session_ended")
 
     def objection(self, client: Client, now: float) -> str:
-        """Returns why a client must be disconnected because of its session; empty: it may stay."""
+        """Returns why a client must be disconnected because of its session, or an empty string if it may stay."""
         if client.read_only:
             return "" if self._node.freshness.problem else "majority_is_back"
         if client.writer is not None and self._node.state.session(client.session) is None:

@@ -17,42 +17,48 @@ class ZooKeeperSettings(Section):
     """The settings of the ZooKeeper gateway."""
 
     zookeeper_address: str = address(
-        "Where the node serves ZooKeeper's clients; uses the same TLS settings and `insecure` rule as "
-        "`client_address`; empty: nowhere.",
+        "The address at which the node serves ZooKeeper's clients. The TLS settings and `insecure` apply as for "
+        "`client_address`. If this setting is empty, the node does not serve these clients.",
         local_port=5,
     )
     zookeeper_prefix: str = text(
         "/zk",
-        "What the keys of znodes begin with; the same on all nodes. A change takes effect only while there are no "
-        "znodes.",
+        "The prefix of the keys in which znodes are stored. It must be the same on all nodes. A change takes effect "
+        "only while there are no znodes.",
         metavar="KEY",
     )
     zookeeper_services_path: str = text(
         "/services",
-        "The znode below which Curator and Spring Cloud Zookeeper register instances, which the catalog then lists; "
-        "the same on all nodes; empty: none.",
+        "The znode below which Curator and Spring Cloud Zookeeper register instances, which the catalog then lists. "
+        "It must be the same on all nodes. If it is empty, no znodes are listed as instances.",
         metavar="PATH",
     )
     zookeeper_import: bool = switch(
-        "While authentication is off, let `coordinator import-zookeeper`, and so any client, bypass the ACLs."
+        "Let `coordinator import-zookeeper` bypass the ACLs of znodes while authentication is off. Any other client "
+        "can then bypass them, too."
     )
     zookeeper_sasl_file: str = file(
-        "A JAAS file whose section `Server` has the passwords for SASL DIGEST-MD5; empty: no SASL."
+        "A JAAS file whose section `Server` has the passwords with which ZooKeeper's clients log in by SASL "
+        "DIGEST-MD5. Without a file, SASL is off."
     )
-    zookeeper_reconfig: bool = switch("Let ZooKeeper's clients change the members with `reconfig`.")
+    zookeeper_reconfig: bool = switch(
+        "Let ZooKeeper's clients change the cluster's members with `reconfig`."
+    )
     zookeeper_connections_max: int = limit(
-        10_000, "Connections of ZooKeeper's clients; further ones are closed.", descriptors=True
+        10_000,
+        "The maximum number of connections of ZooKeeper's clients. Further connections are closed.",
+        descriptors=True,
     )
     zookeeper_request_size_bytes_max: int = limit(
         MIB - 1,
-        "Size of a request of a ZooKeeper client, like `jute.maxbuffer`; a larger one ends its connection. "
-        "`request_size_bytes_max` applies, too.",
+        "The maximum size of a ZooKeeper client's request, like `jute.maxbuffer`. A larger request closes the "
+        "connection. `request_size_bytes_max` applies, too.",
         capped_by=("request_size_bytes_max", "zookeeper_buffers_size_bytes_max"),
     )
     zookeeper_buffers_size_bytes_max: int = limit(
         256 * MIB,
-        "Unfinished requests and unsent replies and events of all ZooKeeper clients of a node; above it, the "
-        "connections with the most are closed.",
+        "The maximum total size of the unfinished requests, unsent replies and unsent events of a node's ZooKeeper "
+        "clients. Above this size, the connections that buffer the most are closed.",
     )
     zookeeper_session_timeout_ms_min: int = timing(
         4_000, "Shortest session timeout that a ZooKeeper client gets."

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Traffic:
-    """The figures of one connection, or of several."""
+    """The counters of one connection, or the totals of several."""
 
     received: int = 0
     sent: int = 0
-    """Replies and events."""
+    """The number of replies and events that were sent."""
     waits: int = 0
-    """Requests that were not answered at once."""
+    """The number of requests that were not answered at once."""
     wait_s_sum: float = 0.0
     wait_s_min: float = float("inf")
     wait_s_max: float = 0.0
@@ -30,7 +30,7 @@ class Traffic:
             self.wait_s_min = wait_s
 
     def add(self, other: Traffic) -> None:
-        """Adds the figures of another connection."""
+        """Adds the counters of another connection."""
         self.received += other.received
         self.sent += other.sent
         self.waits += other.waits

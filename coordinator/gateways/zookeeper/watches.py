@@ -22,9 +22,9 @@ from coordinator.state.znodes.events import EventType, ZnodeEvent
 from coordinator.work.steps import TimeSlicer
 
 STEPS_PER_SLICE = 200
-"""Watches that are restored, or changes that are replayed, before other tasks have their turn."""
+"""The number of watches that are restored, or changes that are replayed, before other tasks have their turn."""
 FULL_PAUSE_S = 0.02
-"""How often a replay looks whether its client has read."""
+"""How often a paused replay of events checks whether the client's send buffer has room again."""
 NO_ZXID = -1
 
 
@@ -51,26 +51,26 @@ _REMOVED = {
     4: (Kind.PERSISTENT,),
     5: (Kind.RECURSIVE,),
 }
-"""By the modes in requests."""
+"""The kinds of watches that each `mode` of `checkWatches` and `removeWatches` selects."""
 
 
 class Watches:
     """Finds the clients for each event, and encodes it once for all of them."""
 
     def __init__(self, node: UserNode) -> None:
-        """`node`: the gateway's own, which may read everything."""
+        """`node` acts as the system user, which may read all keys."""
         self._node = node
         self._pool = node.watch_pool
         self._tables: tuple[dict[bytes, dict[Client, None]], ...] = ({}, {}, {}, {})
         self._stream = node.open_watch_stream()
         self._prefix: bytes | None = None
-        """That of the keys which are watched; None: no client has a watch."""
+        """The prefix of the watched keys, or None while no client has a watch."""
         self.count = 0
         self.events_sent = 0
 
     @property
     def path_count(self) -> int:
-        """The number of watched paths; one with several kinds of watches is counted for each."""
+        """The number of watched paths. A path is counted once for each kind of watch that it has."""
         return sum(map(len, self._tables))
 
     # --- adding and removing --------------------------------------------------------------------------
@@ -133,14 +133,14 @@ class Watches:
         return b""
 
     def tidy(self) -> None:
-        """Ends the watch of the keys if no client needs it, or if they are not the znodes' keys any more."""
+        """Ends the underlying watch on the keys if no client needs it, or if the prefix of znodes has changed."""
         if self._prefix is not None and (
             not self.count or self._prefix != self._node.state.znodes.prefix
         ):
             self._start_over()
 
     def _start_over(self) -> None:
-        """Disconnects the clients that have watches. They restore them when they connect again."""
+        """Disconnects the clients that have watches. The clients restore their watches when they connect again."""
         self._stream.cancel(1)
         self._prefix = None
         groups = [clients for table in self._tables for clients in table.values()]
@@ -160,7 +160,7 @@ class Watches:
         """Sends the events of all applied changes. Must be called before a reply that may show them."""
         for watcher in self._stream.watchers.values():
             if not watcher.idle:
-                self._stream.wake(watcher)  # After a snapshot, the hub may not have got to it yet.
+                self._stream.wake(watcher)  # After a snapshot, it may not have been woken yet.
         while self._stream.ready_count:
             self._take()
 
@@ -210,7 +210,7 @@ class Watches:
     # --- after a reconnect ----------------------------------------------------------------------------
 
     async def restore(self, client: Client, request: SetWatches) -> bytes:
-        """Carries out `setWatches`: sends what the client has missed, and watches for the rest.
+        """Carries out `setWatches`: fires the watches whose events the client has missed, and adds the others.
 
         Raises Refusal and ProtocolError.
         """
@@ -238,7 +238,7 @@ class Watches:
             znodes = client.caller.node.state.znodes
             stat = znodes.stat(path)
         except RequestError:
-            return  # The user has lost the right to read it.
+            return  # The user has lost the right to read this znode.
         children = awaited == EventType.CHILDREN_CHANGED
         missed: EventType | None
         if awaited == EventType.CREATED:
@@ -256,7 +256,11 @@ class Watches:
     async def _replay(
         self, client: Client, seen: int, exact: set[bytes], roots: set[bytes]
     ) -> None:
-        """Sends the events of persistent watches from history. Returns in the turn in which it reaches the present."""
+        """Sends the events of persistent watches from history.
+
+        Once it reaches the current revision, it returns without yielding, so the caller can add the watches without
+        missing an event.
+        """
         while seen > 0:  # A client that has seen no zxid can't say what it has missed.
             while client.link.full:
                 await asyncio.sleep(FULL_PAUSE_S)
@@ -286,11 +290,11 @@ class Watches:
 
 
 _AWAITED = (EventType.DATA_CHANGED, EventType.CREATED, EventType.CHILDREN_CHANGED)
-"""What the one-shot watches in the lists of `setWatches` wait for."""
+"""The event type that the one-shot watches wait for, for each of the first three lists of `setWatches`."""
 
 
 def _lineage(path: bytes) -> Iterator[bytes]:
-    """Yields a path and those of its ancestors."""
+    """Yields a path and the paths of its ancestors."""
     while len(path) > 1:
         yield path
         path = path[: max(path.rfind(b"/"), 0)]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from coordinator.gateways.zookeeper.connection import Connection
     from coordinator.gateways.zookeeper.service import Service
 
-# Tools expect a date, but there is no build.
+# Tools expect a build date. There is none, so the date is a placeholder.
 VERSION = f"{COMPATIBLE_VERSION}-coordinator-{__version__}, built on 01/01/1970 00:00 UTC"
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests\n"
 SLOW_FSYNC_S = 1.0
@@ -33,7 +33,7 @@ _OP_NAMES = {op.value: op.name.replace("_", "")[:4] for op in Op}
 
 
 def answer(service: Service, word: str, caller: Caller) -> str:
-    """Returns the answer to a word. The addresses and sessions of clients are only for the role root."""
+    """Returns the answer to a word. The addresses and sessions of clients are shown only to the role root."""
     try:
         root = caller.node.rights.root
     except RequestError:
@@ -86,7 +86,8 @@ def _stat(service: Service, *, listed: bool = False) -> str:
 
 
 def _cons(service: Service) -> str:
-    # Some parsers fail at the shorter line of a connection without a session, such as the one that asks.
+    # Leave out connections without a session, such as the connection that sent `cons`. Some parsers fail on the shorter
+    # lines that these would have.
     listed = (each for each in service.connections if each.client.session)
     return _lines(_client(each, brief=False) for each in listed) + "\n"
 

@@ -37,7 +37,7 @@ _OPEN_ENTRIES = ((31, b"world", b"anyone"),)
 
 
 def ops_of(request: Request, session: int) -> tuple[ZnodeOp, ...]:
-    """Returns the operations of a request of a session."""
+    """Converts a write request, which `session` has sent, to operations of the state machine."""
     if isinstance(request, Restore):
         numbers = request.version, request.aversion, request.ctime, request.mtime, request.created
         owner = session if request.ephemeral else 0
@@ -78,7 +78,7 @@ def body_of(request: Request, result: ZnodeResult) -> bytes:
         codes = [Error.OK] * len(done) + [error] + [Error.RUNTIME_INCONSISTENCY] * after
         return b"".join(map(replies.failed_part, codes)) + replies.MULTI_END
     parts = [
-        # All creates that return a stat have the same kind of result.
+        # Every kind of create that returns a stat is reported as CREATE2.
         replies.part(Op.CREATE2 if op in _CREATES and op != Op.CREATE else op, _body(op, each))
         for op, each in zip((part.op for part in request.parts), done, strict=True)
     ]
@@ -95,7 +95,7 @@ def _body(op: int, done: ZnodeDone) -> bytes:
 
 
 def code_of(error: RequestError) -> Error | None:
-    """Returns ZooKeeper's code for an error. None: close the connection, after which clients try again."""
+    """Returns ZooKeeper's code for an error, or None if the connection must close so that the client retries."""
     if isinstance(error, OutcomeUnknown) or error.status is Status.UNAVAILABLE:
         return None
     if error.reason == "SESSION_NOT_FOUND":
