@@ -12,7 +12,7 @@ V = TypeVar("V", bound=Sized)
 class RevisionCache(Generic[V]):
     """Caches lists, each for one revision of its service.
 
-    Beyond `items_max`, the least recently used one is dropped.
+    If all lists together have more than `items_max` items, the least recently used lists are evicted.
     """
 
     def __init__(self, items_max: int) -> None:
@@ -22,7 +22,7 @@ class RevisionCache(Generic[V]):
         """The number of items in all lists; an empty list counts as one."""
 
     def get(self, key: Hashable, revision: int, make: Callable[[], V]) -> V:
-        """Returns the cached value of a key, or makes it if it is missing or from another revision."""
+        """Returns the cached value of a key. Calls `make` if the value is missing or is from another revision."""
         known = self._values.get(key)
         if known is not None:
             if known[0] == revision:

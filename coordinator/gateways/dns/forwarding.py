@@ -33,9 +33,9 @@ class Forwarder:
         self._asking = 0
 
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
-        """Returns the first answer of a resolver; None if there is none, or too many queries are in progress.
+        """Returns the first answer of a resolver, or None if none answers or too many queries are in progress.
 
-        `stream`: ask over TCP, because the client did, and must get the complete answer.
+        `stream` means that the client asked over TCP. The query is then forwarded over TCP, to get the complete answer.
         """
         if self._asking >= self._questions_max:
             return None
@@ -43,7 +43,7 @@ class Forwarder:
         try:
             order = self._resolvers
             for resolver in random.sample(order, len(order)) if self._shuffled else order:
-                # A new random id, as an attacker who forges answers might know the client's.
+                # Use a new random query id, because an attacker who forges answers might know the client's id.
                 number = secrets.token_bytes(2)
                 ask = self._ask_by_stream if stream else self._ask_by_datagram
                 try:
@@ -93,7 +93,7 @@ class _Exchange(asyncio.DatagramProtocol):
         cast(asyncio.DatagramTransport, transport).sendto(self._packet)
 
     def datagram_received(self, data: bytes, addr: object) -> None:
-        # Other datagrams may be forged answers, and the right one may still arrive.
+        # Ignore datagrams that don't match the query: they may be forged, and the real answer may still arrive.
         if is_reply(data, self._packet, self._query) and not self.answer.done():
             self.answer.set_result(data)
 
@@ -103,7 +103,7 @@ class _Exchange(asyncio.DatagramProtocol):
 
 
 def is_reply(answer: bytes, packet: bytes, query: Query) -> bool:
-    """Returns whether a message is a reply to a packet."""
+    """Returns whether `answer` is a reply to the query that was sent as `packet`."""
     if len(answer) < HEADER.size or answer[:2] != packet[:2]:
         return False
     _, flags, questions, *_ = HEADER.unpack_from(answer)

@@ -31,7 +31,7 @@ def setup(host: Host) -> None:
 
 
 def register(host: Host, listener: Listener) -> None:
-    """Passes the queries to `dns_address` to a listener."""
+    """Lets a listener serve the queries that arrive at `dns_address`, over UDP and TCP."""
     host.udp("dns_address", listener.datagrams, refusal=listener.refusal)
     host.tcp(
         "dns_address",

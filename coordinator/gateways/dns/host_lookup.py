@@ -1,4 +1,4 @@
-"""Looks up the addresses of instances that registered with a host name, with the resolver of this machine."""
+"""Resolves the host names of instances, using this machine's resolver."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class HostLookup:
         self._asking = 0
 
     async def find(self, hosts: Sequence[str]) -> list[bytes]:
-        """Returns the addresses that were found within the timeout; none if too many queries are in progress."""
+        """Returns the addresses found within the timeout. The list is empty if too many queries are in progress."""
         if self._asking >= self._questions_max:
             return []
         self._asking += 1

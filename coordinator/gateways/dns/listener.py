@@ -68,7 +68,7 @@ class Listener:
     # --- datagrams ----------------------------------------------------------------------------------
 
     def receive(self, packet: bytes, sender: tuple[Any, ...], datagrams: _Datagrams) -> None:
-        """Answers a datagram, at once or when others have replied."""
+        """Answers a datagram. If the query needs a forwarder or a host look-up, a background task answers it."""
         if self._stopping:
             return
         client = _pack_client(sender)
@@ -97,9 +97,10 @@ class Listener:
     async def answer(
         self, packet: bytes, client: bytes, *, stream: bool, look_up: LookUp | None = None
     ) -> bytes | None:
-        """Returns the reply to a message that has arrived in another way.
+        """Returns the reply to a message, for the caller to send. Returns None if the message gets no reply.
 
-        `stream`: as if over TCP. `look_up`: finds the addresses of host names, in place of this machine's resolver.
+        `stream` says whether the reply is meant for TCP instead of UDP. If `look_up` is given, it resolves host names
+        in place of this machine's resolver.
         """
         now_s, responder = asyncio.get_running_loop().time(), self._responder
         if stream:
@@ -141,7 +142,7 @@ class Listener:
         task = asyncio.current_task()
         assert task is not None
         client = _pack_client(writer.get_extra_info("peername") or ("",))
-        # With this, `drain` waits until everything is sent, so it detects a client that does not read.
+        # With a limit of 0, `writer.drain` waits until everything is sent, and times out if the client does not read.
         writer.transport.set_write_buffer_limits(0)
         try:
             while True:
@@ -162,7 +163,7 @@ class Listener:
                 self._busy.discard(task)
                 if self._stopping:
                     return
-                # Reading data that has already arrived does not wait, so this yields to other tasks.
+                # Reading data that has already arrived does not wait, so yield explicitly to other tasks.
                 await current_scheduler().turn("", Kind.REQUESTS)
         except (OSError, EOFError, TimeoutError):
             pass
@@ -196,6 +197,6 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 
 def _pack_client(sender: tuple[Any, ...]) -> bytes:
-    """Returns the address of a client as bytes. IPv4 clients of an IPv6 socket have 4 bytes, too."""
+    """Returns the address of a client as bytes. An IPv4-mapped IPv6 address is shortened to its 4 IPv4 bytes."""
     packed = pack_address(str(sender[0]).partition("%")[0])
     return packed[len(_MAPPED) :] if packed.startswith(_MAPPED) else packed

@@ -1,4 +1,8 @@
-"""Encodes answers: as many records as fit with their addresses, and the flag TC if some are missing."""
+"""Encodes answers, with as many records as fit into a message. The flag TC marks a truncated datagram.
+
+The encoder is hand-written for speed, instead of using dnspython: the records of a service are encoded once for each
+revision, so an answer only joins bytes, which takes microseconds. The tests check the answers with dnspython.
+"""
 
 from __future__ import annotations
 
@@ -25,15 +29,15 @@ from coordinator.gateways.dns.subsets import for_client, ring_of
 
 MESSAGE_SIZE_BYTES_MAX = 65_535
 SHUFFLED_MAX = 64
-"""Up to this many records are shuffled. With more, the order only begins at a random record, which is cheaper."""
+"""The maximum number of records that are shuffled. A longer list is only rotated at random, which is cheaper."""
 _POINTERS_END = 0x4000
 _RECORD_SIZE_BYTES_MIN = 12
 _ANNOUNCED_SIZE_BYTES_MAX = 1_232
-"""The OPT record of an answer says how large queries may be. This size crosses networks unfragmented."""
+"""The largest UDP payload size that an answer's OPT record announces. This size crosses networks unfragmented."""
 _CONTENT_SIZE = struct.Struct(">8xH")
 _OPTIONS = struct.Struct(">BHHIH")
 STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
-"""The end of an OPT record: the length of its options, and the extended error 3 (RFC 8914)."""
+"""The end of the OPT record of a stale answer: the length of the options, and the extended error 3 (RFC 8914)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +46,7 @@ class Answer:
 
     code: int
     records: Sequence[Record] = ()
-    """In the order of their ring (`subsets.py`), if there may be too many for a message."""
+    """The records. If they may not all fit into a message, they must be sorted with `subsets.ring_of`."""
     authority: bytes = b""
     """The SOA record of the domain, without its name."""
     domain_size: int = 0
@@ -57,13 +61,13 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class ServerInfo:
-    """What each answer contains about this server."""
+    """The properties of this server that its answers report."""
 
     udp_size: int
     recursive: bool = False
-    """Whether it forwards queries."""
+    """Whether the server forwards queries."""
     stale: Callable[[], bool] = bool
-    """Returns whether its own data may be outdated."""
+    """Returns whether the server's own data may be outdated."""
 
 
 @dataclass(slots=True)
@@ -105,7 +109,7 @@ def write_answer(
         if record.extra:
             taken.append((start + record.target_at, record))
     if answer.authority:
-        # The name in the question ends with that of the domain.
+        # The SOA record's name is the domain, so point to the end of the name in the question.
         pointer = 0xC000 | HEADER.size + query.name_size - answer.domain_size
         message.add(2, pointer.to_bytes(2, "big") + answer.authority)
     _add_addresses(message, taken)
@@ -121,9 +125,10 @@ def write_answer(
 def _fitting(
     records: Sequence[Record], client: bytes, message: Message, *, with_addresses: bool
 ) -> Sequence[Record]:
-    """Returns the records that a message has room for, in any order of them.
+    """Returns as many records as fit into the message, regardless of the order in which they are then written.
 
-    Proxies such as HAProxy use a truncated datagram as it is, so each of its targets needs its address.
+    `with_addresses` reserves room for the address record of each target. Proxies such as HAProxy need these records,
+    because they use a truncated datagram as it is.
     """
     most = min(len(records), message.room // _RECORD_SIZE_BYTES_MIN)
     first = for_client(records, wire_of, client, most)
@@ -143,7 +148,7 @@ def _fitting(
 
 
 def read_answer(query: Query, message: bytes) -> Answer:
-    """Returns what `write_answer` has encoded for the same name and type, as an answer that is not authoritative."""
+    """Decodes a message that `write_answer` made for the same name and type. The result is not authoritative."""
     _, flags, _, answers, authorities, additionals = HEADER.unpack_from(message)
     end, parts = HEADER.size + len(query.question), []
     for _ in range(answers + authorities + additionals):
@@ -164,7 +169,7 @@ def code_of(message: bytes) -> int:
 
 
 def write_options(query: Query, code: int, info: ServerInfo) -> bytes:
-    """Returns the OPT record; empty if the query had none."""
+    """Returns the OPT record, or no bytes if the query had no OPT record."""
     if not query.edns:
         return b""
     flags = code >> 4 << 24 | (0x8000 if query.dnssec_ok else 0)
@@ -174,7 +179,7 @@ def write_options(query: Query, code: int, info: ServerInfo) -> bytes:
 def write_truncated(query: Query, info: ServerInfo) -> bytes:
     """Returns an empty answer with the flag TC, so that the client asks again over TCP.
 
-    It is no larger than the query.
+    The answer is no larger than the query.
     """
     return write_answer(query, Answer(0, own=False, more=True), info, UDP_SIZE_BYTES_PLAIN)
 
@@ -188,7 +193,7 @@ def mix(records: Sequence[Record]) -> Sequence[Record]:
 
 
 def _add_addresses(message: Message, taken: Sequence[tuple[int, Record]]) -> None:
-    """Adds the addresses of targets, each once, as far as they fit."""
+    """Adds the address record of each target to the additional section, once, until the message is full."""
     known: set[bytes] = set()
     for position, record in taken:
         target = record.wire[record.target_at :]

@@ -1,17 +1,17 @@
 """Parses the names in queries, and encodes names.
 
-Below the domain, `coordinator.` unless another one is set:
+These names exist below the domain, which is `coordinator.` by default:
 
     <service>.service               the healthy instances of a service
-    <tag>.<service>.service         those with a tag
-    _<service>._tcp.service         the same, in the form of RFC 2782; also `_udp`, or `_<tag>` for a tag
-    _<port>._<protocol>.<service>.service  a further port of its instances, by name and protocol
+    <tag>.<service>.service         the healthy instances that have a tag
+    _<service>._tcp.service         the healthy instances, named as in RFC 2782; `_udp` or `_<tag>` may replace `_tcp`
+    _<port>._<protocol>.<service>.service  an additional port of the instances, by name and protocol
     <hex>.addr                      an IP address, in hexadecimal
     ns                              the nodes of the cluster
 
-With `instances` in place of `service`, the proxies of a service never replace its instances.
+A name with `instances` in place of `service` returns the instances themselves, even if the service has proxies.
 
-Outside of the domain: the reverse names of IP addresses.
+Outside of the domain, only the reverse names of IP addresses are recognised.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ class Kind(enum.Enum):
     """The kinds of names."""
 
     OUTSIDE = enum.auto()
-    """Outside of the domain."""
+    """A name outside of the domain."""
     MISSING = enum.auto()
-    """Within the domain, but does not exist."""
+    """A name within the domain that does not exist."""
     PARENT = enum.auto()
-    """Has no records, but there are names below it."""
+    """A name that has no records, but has names below it (an empty non-terminal)."""
     APEX = enum.auto()
     NAMESERVER = enum.auto()
     SERVICE = enum.auto()
-    """The instances of a service, or those with a tag."""
+    """The name of a service, optionally with a tag that selects some of its instances."""
     SERVICE_SRV = enum.auto()
-    """The same in the form of RFC 2782, only for SRV records."""
+    """The name of a service in the form of RFC 2782. It has only SRV records."""
     PORT = enum.auto()
-    """A further port, only for SRV records."""
+    """The name of an additional port of a service. It has only SRV records."""
     ADDRESS = enum.auto()
     REVERSE = enum.auto()
 
@@ -56,9 +56,9 @@ class ParsedName:
     kind: Kind
     service: str = ""
     tag: str = ""
-    """In lower case; empty: all instances."""
+    """The tag, in lower case. An empty tag selects all instances."""
     port: str = ""
-    """In lower case, as is its protocol."""
+    """The name of an additional port. Both this name and `protocol` are in lower case."""
     protocol: str = ""
     packed: bytes = b""
     """An IP address as 4 or 16 bytes."""
@@ -76,7 +76,7 @@ def read_domain(domain: str) -> Labels:
 
 
 def read_name(labels: Labels, domain: Labels) -> ParsedName:
-    """Parses a name in lower case."""
+    """Parses a name, whose labels must be in lower case."""
     if labels[-len(domain) :] == domain:
         return _read_own(labels[: -len(domain)])
     if labels[-2:] in ((b"in-addr", b"arpa"), (b"ip6", b"arpa")):
@@ -160,7 +160,7 @@ def write_name(labels: Labels) -> bytes:
 
 
 def write_host(address: str) -> bytes:
-    """Returns the encoded name of a host; empty if it is not a valid name in DNS."""
+    """Returns the encoded name of a host, or no bytes if `address` is not a valid DNS name."""
     labels = tuple(address.removesuffix(".").encode("ascii").split(b"."))
     if ":" in address or "%" in address or labels[-1].isdigit():
         return b""

@@ -1,7 +1,8 @@
 """Parses queries: the question and the OPT record. Everything else is skipped.
 
-A general parser of DNS messages parses all records. With compressed names, half a kilobyte of records can take tens of
-milliseconds. So this one only parses the question, and finds the ends of the records.
+The parser is hand-written because a general parser, such as dnspython's, decodes all records. With compressed names,
+that can take tens of milliseconds for half a kilobyte. This parser only finds the ends of the records that it does not
+need. The tests compare it with dnspython.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _PAIR = struct.Struct(">HH")
 
 
 class InvalidQuery(Exception):
-    """A packet is not a valid query. `answer`: the reply to send; None: no reply."""
+    """A packet is not a valid query. `answer` is the reply to send, or None if the packet gets no reply."""
 
     def __init__(self, answer: bytes | None) -> None:
         super().__init__()
@@ -59,7 +60,7 @@ class Query:
     udp_size: int = UDP_SIZE_BYTES_PLAIN
     """The largest datagram that the client accepts."""
     client: bytes = b""
-    """Its IP address."""
+    """The client's IP address."""
 
     @property
     def name_size(self) -> int:
@@ -68,12 +69,12 @@ class Query:
 
 
 def read_query(packet: bytes, client: bytes = b"") -> Query:
-    """Parses a query. Raises InvalidQuery, and nothing else, for any other packet."""
+    """Parses a query. For any packet that is not a valid query, raises InvalidQuery and no other exception."""
     if len(packet) < HEADER.size:
         raise InvalidQuery(None)
     id, flags, questions, answers, authorities, additionals = HEADER.unpack_from(packet)
     if flags & QR:
-        # Two servers that reply to replies would never stop.
+        # Don't answer a reply. Otherwise, two servers could answer each other for ever.
         raise InvalidQuery(None)
     if flags & OPCODE:
         raise InvalidQuery(header_only(id, flags, NOTIMP))

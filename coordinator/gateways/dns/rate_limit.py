@@ -11,18 +11,18 @@ import math
 from collections import OrderedDict
 
 NETWORKS_MAX = 10_000
-"""Networks whose rate is recorded. Beyond this, the one that has been silent for longest is dropped."""
+"""The maximum number of networks whose rate is tracked. Above it, the least recently seen network is evicted."""
 SMALL_SIZE_BYTES_MAX = 512
 """Answers up to this size are not limited."""
 TOKEN_SIZE_BYTES = 4_096
-"""An answer takes a token for each part of this size, so the bytes per second are limited, too."""
+"""The number of bytes of an answer that cost one token. This also limits the bytes per second."""
 
 _NETWORK_SIZES = {4: 3, 16: 7}
-"""The bytes of an address that identify its network: /24 and /56."""
+"""Maps the size of an address to the size of its network prefix, in bytes: /24 for IPv4, and /56 for IPv6."""
 
 
 class ResponseRateLimit:
-    """A token bucket for each network: it gains `per_s` tokens a second, and holds at most as many."""
+    """Keeps a token bucket for each network. A bucket gains `per_s` tokens a second, and holds at most `per_s`."""
 
     def __init__(self, per_s: int) -> None:
         self._per_s = per_s
@@ -31,7 +31,7 @@ class ResponseRateLimit:
     def admit(self, packed: bytes, now_s: float, size: int = TOKEN_SIZE_BYTES) -> bool:
         """Returns whether a client at this address may get a large answer now; takes its tokens if so.
 
-        One token is enough for any answer. The others are owed.
+        Any answer is admitted if the bucket has one token. If the answer costs more, the balance becomes negative.
         """
         network = packed[: _NETWORK_SIZES.get(len(packed), len(packed))]
         left, since = self._buckets.pop(network, (float(self._per_s), now_s))

@@ -1,4 +1,4 @@
-"""Encodes resource records. Each belongs to the name in the question."""
+"""Encodes resource records. The owner name of each record is the name in the question."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from coordinator.gateways.dns.queries import AAAA, HINFO, IN, NS, PTR, SOA, SRV, TXT, A
 
 QUESTION_NAME = b"\xc0\x0c"
-"""A compressed name that points to the one in the question."""
+"""A compressed name that points to the name in the question."""
 TEXT_SIZE_BYTES_MAX = 255
 _PRIORITY = 1
 _WEIGHT_DEFAULT = 1
@@ -27,18 +27,18 @@ class Record:
 
     wire: bytes
     target_at: int = 0
-    """The position in `wire` of the name that `extra` belongs to; 0: there is no `extra`."""
+    """The position of the target's name in `wire`, or 0 if there is no `extra`."""
     extra: bytes = b""
-    """The address record of the target, without its name, which is added if it fits."""
+    """The address record of the target, without its name. The record is added to the answer if it fits."""
 
 
 def wire_of(record: Record) -> bytes:
-    """Returns what tells a record from the others of an answer."""
+    """Returns the encoding of a record, which identifies the record within an answer."""
     return record.wire
 
 
 def read_record(body: bytes, addresses: Mapping[bytes, bytes]) -> Record:
-    """Returns a record from its encoding without the name. `addresses` has the `extra` of each encoded target."""
+    """Decodes a record that lacks its name. `addresses` maps the encoded name of each target to its `extra`."""
     wire = QUESTION_NAME + body
     target_at = {SRV: _TARGET_AT_SRV, NS: _TARGET_AT_NS}.get(_HEAD.unpack_from(body)[0])
     if target_at and (extra := addresses.get(wire[target_at:])):
@@ -60,7 +60,7 @@ def _address_body(packed: bytes, ttl: int) -> bytes:
 
 
 def write_service(weight: int | None, port: int, target: bytes, packed: bytes, ttl: int) -> Record:
-    """Returns an SRV record. `packed`: the address of its target, or empty."""
+    """Returns an SRV record. `packed` is the IP address of the target, and is empty if that is unknown."""
     share = _WEIGHT_DEFAULT if weight is None else weight
     wire = QUESTION_NAME + _body(SRV, ttl, _SRV.pack(_PRIORITY, share, port) + target)
     if not packed:
@@ -87,7 +87,7 @@ def write_pointer(name: bytes, ttl: int) -> Record:
 
 
 def write_nameserver(name: bytes, packed: bytes, ttl: int) -> Record:
-    """Returns an NS record. `packed`: the address of the name server, or empty."""
+    """Returns an NS record. `packed` is the IP address of the name server, and is empty if that is unknown."""
     wire = QUESTION_NAME + _body(NS, ttl, name)
     return Record(wire, _TARGET_AT_NS, _address_body(packed, ttl)) if packed else Record(wire)
 
@@ -100,6 +100,6 @@ def write_any_reply(ttl: int) -> Record:
 def write_authority(
     server: bytes, mailbox: bytes, serial: int, ttl: int, negative_ttl: int
 ) -> bytes:
-    """Returns an SOA record without its name. `negative_ttl`: how long a negative answer may be cached."""
+    """Returns an SOA record without its name. `negative_ttl` says how long a negative answer may be cached."""
     numbers = _SOA.pack(serial & 0xFFFFFFFF, 3600, 600, 86_400, negative_ttl)
     return _body(SOA, ttl, server + mailbox + numbers)

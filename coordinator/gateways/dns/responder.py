@@ -57,9 +57,10 @@ class Responder:
         *,
         looks_up_hosts: bool = False,
     ) -> None:
-        """`zone` None: all queries are forwarded. `rates` None: the clients' addresses can't be forged.
+        """If `zone` is None, all queries are forwarded. `rates` may be None if client addresses can't be forged.
 
-        `looks_up_hosts`: whether the caller looks up host names. If not, they have no addresses.
+        `looks_up_hosts` says whether the caller resolves host names. If it doesn't, instances that only have a host
+        name get no address records.
         """
         self._zone = zone
         self._info = info
@@ -67,7 +68,7 @@ class Responder:
         self._looks_up_hosts = looks_up_hosts
 
     def answer_datagram(self, packet: bytes, client: bytes, now_s: float) -> bytes | Pending | None:
-        """Returns the reply to a datagram; None: there is none. `client`: the address of the client."""
+        """Returns the reply to a datagram, or None if it gets no reply. `client` is the client's IP address."""
         found = self._answer(packet, client)
         if not isinstance(found, tuple):
             return found
@@ -76,7 +77,7 @@ class Responder:
         return self.fit(query, message, client, now_s)
 
     def answer_message(self, packet: bytes, client: bytes = b"") -> bytes | Pending | None:
-        """Returns the reply to a message over TCP; None: there is none."""
+        """Returns the reply to a message over TCP, or None if it gets no reply."""
         found = self._answer(packet, client)
         if not isinstance(found, tuple):
             return found
@@ -101,14 +102,14 @@ class Responder:
         return write_answer(query, Answer(SERVFAIL, own=False), self._info)
 
     def refuse(self, packet: bytes) -> bytes | None:
-        """Returns the reply to a packet after which resolvers ask another server; None: there is none."""
+        """Returns an error reply, so that resolvers ask another server. Returns None if the packet gets no reply."""
         try:
             return self.fail(read_query(packet))
         except InvalidQuery as malformed:
             return malformed.answer
 
     def complete(self, pending: HostQuery, addresses: Sequence[bytes]) -> bytes:
-        """Returns the answer to a query whose hosts have these addresses."""
+        """Returns the answer to a pending query, given the addresses that its host names resolved to."""
         assert self._zone is not None
         answer = self._zone.complete(pending.query, pending.answer, addresses)
         return write_answer(pending.query, answer, self._info)

@@ -21,7 +21,7 @@ from coordinator.settings.fields import (
 
 LABEL_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 DOMAIN_LENGTH_MAX = 100
-"""Leaves room for the names of services and tags: a name in DNS has at most 253 characters."""
+"""This limit leaves room for the names of services and tags: a name in DNS has at most 253 characters."""
 FORWARDERS_MAX = 8
 TTL_S_MAX = 7 * 86_400
 
@@ -51,54 +51,59 @@ class DnsSettings(Section):
     """The settings of the DNS server."""
 
     dns_address: str = address(
-        "Where the node answers DNS, over UDP and TCP; empty: nowhere.",
+        "The address at which the node serves DNS, over UDP and TCP. If it is empty, the node does not serve DNS.",
         tls=False,
         local_port=3,
         allowed_by="dns_allow_remote",
     )
     dns_allow_remote: bool = switch(
-        "Allow a `dns_address` that other machines can reach, without `insecure`. DNS has neither encryption nor a "
-        "login, so they all see the services that the user `dns` may discover."
+        "Allow a `dns_address` that other machines can reach, even if `insecure` is not set. DNS has neither "
+        "encryption nor a login, so all these machines see the services that the user `dns` may discover."
     )
     dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
     dns_consul_domain: str = text(
         "consul.",
-        "A further domain with Consul's names, which is served if `consul_address` is set; empty: none.",
+        "A second DNS domain, in which services have the same names as in Consul. It is served only if "
+        "`consul_address` is set. An empty value means no second domain.",
         metavar="DOMAIN",
     )
     dns_forwarders: tuple[str, ...] = items(
         "9.9.9.9:53",
-        "Addresses, with port, of resolvers for names outside of the domain; empty: such queries are refused.",
+        "The resolvers, each as IP address and port, to which the node forwards DNS queries for names outside of its "
+        "domains. If the list is empty, such queries are refused.",
         _check_forwarder,
         FORWARDERS_MAX,
     )
     dns_udp_size_bytes_max: int = limit(
         65_000,
-        "Size of a DNS answer over UDP, 512 to 65000, if the client announces as much; longer answers need TCP. Set "
-        "1232 if your network drops fragments.",
+        "The maximum size of a DNS answer over UDP, from 512 to 65000. If the client announces a smaller size, that "
+        "size applies. Longer answers need TCP. Set 1232 if your network drops fragments.",
         least=512,
         most=65_000,
     )
     dns_large_answers_per_s_max: int = limit(
         100,
-        "DNS answers of more than 512 bytes over UDP, per second and client network (/24 or /56); above it, clients "
-        "are asked to use TCP. An answer counts once for each 4 KiB.",
+        "The maximum number of UDP answers larger than 512 bytes that the DNS server sends to one client network "
+        "(/24 or /56) per second. Above this rate, clients are asked to use TCP. An answer counts once for each 4 "
+        "KiB.",
     )
     dns_tcp_connections_max: int = limit(
-        256, "DNS connections over TCP; further ones are closed.", descriptors=True
+        256,
+        "The maximum number of DNS connections over TCP. Further connections are closed.",
+        descriptors=True,
     )
     dns_forwards_max: int = limit(
         256,
-        "Concurrent queries to `dns_forwarders`, and separately, concurrent lookups of instances' host names; further "
-        "queries get `SERVFAIL`.",
+        "The maximum number of concurrent queries to `dns_forwarders`. The same limit applies separately to queries "
+        "that wait for the lookup of instances' host names. Further queries get `SERVFAIL`.",
         descriptors=True,
     )
     dns_ttl_s: int = timing(
-        0, "How long resolvers may cache DNS answers; 0: not at all.", least=0, most=TTL_S_MAX
+        0, "How long resolvers may cache DNS answers. 0 forbids caching.", least=0, most=TTL_S_MAX
     )
     dns_negative_ttl_s: int = timing(
         0,
-        "How long resolvers may cache that a name or record doesn't exist; 0: not at all.",
+        "How long resolvers may cache the answer that a DNS name or record doesn't exist. 0 forbids caching.",
         least=0,
         most=TTL_S_MAX,
     )
@@ -109,8 +114,8 @@ class DnsSettings(Section):
     )
     dns_forward_ms: int = timing(
         2_000,
-        "How long one of `dns_forwarders` may take before the next one is asked; also the timeout for looking up an "
-        "instance's host name.",
+        "How long the node waits for a resolver in `dns_forwarders` before it asks the next resolver. This is also "
+        "the timeout for looking up an instance's host name.",
     )
 
     def check(self, settings: Settings) -> None:

@@ -23,12 +23,12 @@ def ring_of(items: Iterable[ItemT], name: Callable[[ItemT], bytes]) -> list[Item
 def for_client(
     ring: Sequence[ItemT], name: Callable[[ItemT], bytes], client: bytes, count: int
 ) -> list[ItemT]:
-    """Returns the first items of a ring for the client with an address."""
+    """Returns up to `count` items that follow the hash of the client's address on the ring."""
     start = bisect_left(ring, _place(client), key=lambda item: _place(name(item)))
     first = ring[start : start + count]
     return [*first, *ring[: min(count - len(first), start)]]
 
 
 def _place(name: bytes) -> int:
-    # A checksum is linear, so similar names would stand in patterns without the multiplication.
+    # CRC-32 is linear, so similar names would form patterns on the ring. The multiplication scatters them.
     return crc32(name) * 0x9E3779B1 & 0xFFFFFFFF

@@ -47,11 +47,11 @@ from coordinator.gateways.dns.records import Record, wire_of
 from coordinator.gateways.dns.subsets import for_client, ring_of
 
 HOSTS_MAX = 8
-"""Host names that are looked up for one answer."""
+"""The maximum number of host names that are looked up for one answer."""
 FOLLOWED_MAX = 16
-"""Names of the node's own zones that are followed for one answer."""
+"""The maximum number of host names in the node's own zones that `Zone.resolve` follows for one answer."""
 INSTANCES_MAX = 1_000
-"""Instances of a service for which records are made at a time."""
+"""The maximum number of instances whose records are encoded for one answer."""
 NAME_LENGTH_MAX = 253
 CACHED_INSTANCES_MAX = 100_000
 CACHED_RECORDS_MAX = 50_000
@@ -60,11 +60,14 @@ _ADDRESS_SIZES = {A: 4, AAAA: 16}
 
 
 Port = tuple[str, str]
-"""The name of a further port and its protocol, both in lower case."""
+"""The name of an additional port and its protocol, both in lower case."""
 
 
 class InstanceGroups:
-    """The instances of a service by tag and by further port, in lower case. So queries need no search."""
+    """An index of a service's instances by tag and by additional port, so that queries need no search.
+
+    The keys are in lower case.
+    """
 
     def __init__(self, instances: Sequence[Instance]) -> None:
         self.tags: dict[str, list[Instance]] = {}
@@ -87,7 +90,7 @@ class InstanceGroups:
 
 
 def port_of(instance: Instance, port: Port) -> int:
-    """Returns the number of a further port; 0 if the instance does not have it."""
+    """Returns the number of an additional port, or 0 if the instance does not have it."""
     numbers = instance.ports.values()
     return next(
         (n for n, known in zip(numbers, _ports_of(instance), strict=True) if known == port), 0
@@ -118,7 +121,10 @@ class Zone:
         self._negative_ttl = negative_ttl_s
         self._server_addresses = server_addresses
         self._variant: Hashable = None
-        """Keeps the records of copies apart, which share the caches."""
+        """A part of each cache key.
+
+        Copies of a zone share the caches, so a copy whose records differ must change it.
+        """
         self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
         self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
         self._rendered: RevisionCache[Sequence[Record]] = RevisionCache(CACHED_RECORDS_MAX)
@@ -141,16 +147,17 @@ class Zone:
         return self._domain
 
     def seen_through(self, catalog: CheckedServices) -> Self:
-        """Returns the zone with the services of another user.
+        """Returns a copy of the zone that shows only the services that the user of `catalog` may see.
 
-        Both share their caches, which are only asked for a service whose revision the catalog shows.
+        The copy shares this zone's caches. That reveals nothing, because a query reads the caches only if its catalog
+        returns a revision for the service.
         """
         zone = copy.copy(self)
         zone._catalog = catalog
         return zone
 
     def resolve(self, query: Query) -> Answer | None:
-        """Like `answer`, but follows the host names that the node itself answers for, as no resolver may know them."""
+        """Like `answer`, but also resolves host names in the node's own zones, which other resolvers may not know."""
         first = self.answer(query)
         if first is None or not first.hosts:
             return first
@@ -214,7 +221,7 @@ class Zone:
         return Answer(code, authority=authority, domain_size=len(self._domain_name))
 
     def _positive(self, query: Query, found: Sequence[Record], more: bool = False) -> Answer:
-        """Returns the answer for an existing name; a negative one if it has no records of this type."""
+        """Returns the answer for an existing name. It is negative if the name has no records of the queried type."""
         if query.type == ANY:
             return Answer(NOERROR, (render.write_any_reply(self._ttl),))
         return Answer(NOERROR, found, more=more) if found else self._negative(NOERROR)
@@ -241,7 +248,7 @@ class Zone:
         found = [render.write_pointer(name, self._ttl) for name in names]
         if query.type == ANY:
             return self._positive(query, found)
-        # The reverse zone belongs to others, so there is no SOA record.
+        # This server does not own the reverse zone, so the answer has no SOA record.
         return Answer(NOERROR, found if query.type == PTR else ())
 
     def _names_at(self, packed: bytes) -> list[bytes]:
@@ -255,7 +262,7 @@ class Zone:
     # --- services -----------------------------------------------------------------------------------
 
     def _for_client(self, query: Query, named: ParsedName) -> ParsedName:
-        """Returns the name of a service with the audience of the client."""
+        """Returns `named` with the client's `Audience`, which decides whether it gets proxies or instances."""
         proxies = self._catalog.settings(named.service).proxies
         if not (proxies and named.audience.proxies):
             return named
@@ -279,7 +286,10 @@ class Zone:
         revision: int,
         ttl: int,
     ) -> Answer:
-        """Returns the answer for instances. `key`, `revision`: with the same ones, they and the TTL are the same."""
+        """Returns the answer that lists the usable instances among `every`.
+
+        Records are cached by `key` and `revision`, so calls that agree in both must pass the same instances and TTL.
+        """
         self.note_lookup(named.service, query.client)
         wrong_type = named.kind in _ONLY_SRV and query.type != SRV
         if not every or wrong_type or query.type not in _SERVICE_TYPES:
@@ -308,7 +318,7 @@ class Zone:
         return replace(self._negative(NOERROR), hosts=tuple(dict.fromkeys(hosts)))
 
     def complete(self, query: Query, answer: Answer, addresses: Sequence[bytes]) -> Answer:
-        """Returns the answer with the addresses of its hosts."""
+        """Returns the final answer, given the addresses that `answer.hosts` resolved to."""
         found = self._addresses(query, addresses)
         if not found:
             return replace(answer, hosts=())
@@ -317,7 +327,7 @@ class Zone:
     def _instances_of(self, named: ParsedName, revision: int) -> Sequence[Instance] | None:
         """Returns the instances that a name stands for, healthy or not.
 
-        Empty: there are only names below it. None: the name does not exist.
+        The result is empty if the name only has other names below it, and None if the name does not exist.
         """
         instances = named.audience.published(self._catalog, named.service)
         if named.kind is not Kind.PORT and not named.tag:

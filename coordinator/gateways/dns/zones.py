@@ -14,11 +14,14 @@ from coordinator.node.interface import Node
 from coordinator.plugins.interface import Host
 
 DNS_USER = "dns"
-"""DNS has no login: while authentication is on, it answers with what this user may read."""
+"""The user whose rights decide which services DNS shows while authentication is on, because DNS has no login."""
 
 
 class Zones:
-    """For `Host.shared`. A gateway that adds a zone comes before DNS in the list of gateways."""
+    """The node's DNS zones, which gateways get through `Host.shared`.
+
+    A gateway that adds a zone must come before DNS in the list of gateways.
+    """
 
     def __init__(self, host: Host) -> None:
         own = host.settings.of(DnsSettings)
@@ -26,7 +29,10 @@ class Zones:
         self.servers = partial(_member_addresses, host.node)
         ttls_s = own.dns_ttl_s, own.dns_negative_ttl_s
         self.first = Zone(self.catalog, read_domain(own.dns_domain), *ttls_s, self.servers)
-        """Gets all queries. To add a zone, replace it with one that passes other names on to it."""
+        """The zone that gets all queries.
+
+        To add a zone, assign it here, and let it pass the names that it does not serve to the previous zone.
+        """
         self.first.note_lookup = self.catalog.note_dns_lookup
 
 
