@@ -39,28 +39,28 @@ OptionalField = Literal[
 
 
 class Details(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What an instance has sent, besides its names, its metadata and its status."""
+    """The fields that an instance has registered, besides its names, its metadata and its status."""
 
     host_name: Text
     ip_address: Text
     has_id: bool = True
-    """Whether it has sent an `instanceId`; if not, replies have none."""
+    """Whether the instance has sent an `instanceId`. If it has not, replies omit that field."""
     port: tuple[PortNumber, bool] = (7001, True)
-    """The number, and whether it is enabled."""
+    """The port number, and whether the port is enabled."""
     secure_port: tuple[PortNumber, bool] = (7002, False)
     country: Int = 1
     data_center: Literal["MyOwn", "Amazon", "Netflix"] = "MyOwn"
     data_center_metadata: Annotated[dict[Text, Text], Meta(max_length=DATA_CENTER_PAIRS_MAX)] = {}
     renewal_s: Int = 0
-    """0: not given."""
+    """The interval between heartbeats, or 0 if the instance has not given one."""
     duration_s: Int = 0
-    """0: not given."""
+    """The duration of the lease, or 0 if the instance has not given one."""
     texts: dict[OptionalField, Text] = {}
     dirty_ms: Long = 0
     """When the instance last changed its fields, by its own clock."""
     registered_ms: Long = 0
     ready: bool = True
-    """Whether it has reported UP, whatever has become of its state since."""
+    """Whether the instance has reported the status UP, regardless of later changes to its state in the catalog."""
 
 
 _DECODER = msgspec.json.Decoder(Details)
@@ -77,17 +77,20 @@ def own_details(instance: Instance) -> Details | None:
 
 
 VIRTUAL_ADDRESSES: tuple[OptionalField, ...] = ("vipAddress", "secureVipAddress")
-"""Clients choose by these where calls go. Each has names, separated by commas."""
+"""The fields by which clients look up the instances to call. Each holds a comma-separated list of names."""
 
 
 def missing_for(rights: Rights, service: str, address: str) -> Need | None:
-    """Returns what a user lacks to give an instance of a service a virtual address, which clients take in any case."""
+    """Returns the permission that a user lacks to give an instance of `service` a virtual address, or None.
+
+    Clients ignore the case of virtual addresses, so both the upper-case and the lower-case name are checked.
+    """
     names = {portable_service(address.upper()), portable_service(address.lower())} - {"", service}
     return next((need for need in map(registering, sorted(names)) if not rights.allow(need)), None)
 
 
 def permitted(state: State, instance: Instance, details: Details) -> Details:
-    """Returns the details of an instance without the virtual addresses that its author could not register."""
+    """Returns the details of an instance without the virtual addresses that its author has no right to register."""
     if not state.accounts.enabled:
         return details
     rights, texts = authority_of(state, instance), dict(details.texts)
@@ -100,13 +103,13 @@ def permitted(state: State, instance: Instance, details: Details) -> Details:
 
 
 def derived_details(instance: Instance) -> Details:
-    """Returns the details with which an instance of another interface appears."""
+    """Returns the details that Eureka's clients see for an instance that was registered through another API."""
     secure = https_port(instance)
     return Details(
         host_name=instance.address,
         ip_address=instance.address,
         port=(instance.port, instance.port not in (0, secure)),
         secure_port=(secure or 443, secure != 0),
-        # Clients look instances up by these.
+        # Clients look instances up by these virtual addresses.
         texts={"vipAddress": instance.name, "secureVipAddress": instance.name},
     )

@@ -22,16 +22,16 @@ from coordinator.node.interface import State
 
 
 class ListedInstance(msgspec.Struct, gc=False):
-    """One version of an instance, which keeps its encodings. Nothing in it is work for the garbage collector."""
+    """One version of an instance, with its cached encodings. The garbage collector does not track these objects."""
 
     instance: Instance
     app: str
     status: str
     _details: Details
     _is_own: bool
-    """Whether it was registered through Eureka's API."""
+    """Whether the instance was registered through Eureka's API."""
     _encoded: dict[str, bytes] = {}
-    """By media type."""
+    """The cached encodings, by media type."""
 
     @classmethod
     def of(cls, state: State, instance: Instance, *, last_resort: bool = False) -> ListedInstance:
@@ -46,7 +46,7 @@ class ListedInstance(msgspec.Struct, gc=False):
         return cls(instance, instance.spelled(str.upper), status, details, own is not None)
 
     def looks_like(self, other: ListedInstance) -> bool:
-        """Returns whether both have the same encodings."""
+        """Returns whether this instance and `other` would be encoded identically."""
         same = self.instance is other.instance and self.status == other.status
         return same and self._details == other._details
 
@@ -56,7 +56,7 @@ class ListedInstance(msgspec.Struct, gc=False):
         return texts[field].split(",") if field in texts else []
 
     def encoded(self, format: Format, action: str) -> tuple[bytes, bytes]:
-        """Returns the instance and its ending."""
+        """Returns the encoded instance in two parts: its cached fields, and the ending that names `action`."""
         found = self._encoded.get(format.media_type)
         if found is None:
             found = self._encoded[format.media_type] = format.instance(self._fields())

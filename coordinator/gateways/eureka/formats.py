@@ -12,7 +12,7 @@ from coordinator.gateways.eureka.xml_text import escaped, write_fields
 ADDED, MODIFIED, DELETED = ACTIONS = "ADDED", "MODIFIED", "DELETED"
 
 Around = tuple[bytes, bytes]
-"""What comes before and after some content."""
+"""The bytes that come before and after some content."""
 
 
 class Format(Protocol):
@@ -20,24 +20,24 @@ class Format(Protocol):
 
     media_type: str
     endings: Mapping[str, bytes]
-    """What follows `instance`, for each of the ACTIONS."""
+    """For each of the ACTIONS, the bytes that complete the result of `instance`."""
     separator: bytes
-    """Between two instances, or two applications."""
+    """The bytes between two instances, or two applications."""
 
     def instance(self, fields: Mapping[str, Any]) -> bytes:
-        """Returns an instance without its ending."""
+        """Encodes the fields of an instance. One of `endings` must follow."""
         ...
 
     def application(self, name: str) -> Around:
-        """Returns an application, without its instances."""
+        """Returns the bytes that enclose the instances of an application."""
         ...
 
     def applications(self, version: int, hash: str) -> Around:
-        """Returns the document for several applications."""
+        """Returns the start and the end of a document that lists applications."""
         ...
 
     def alone(self, kind: str) -> Around:
-        """Returns the document for one `instance` or `application`."""
+        """Returns the start and the end of a document with a single `instance` or `application`."""
         ...
 
 
@@ -47,7 +47,7 @@ class _Json:
     separator = b","
 
     def instance(self, fields: Mapping[str, Any]) -> bytes:
-        # Spring's clients expect the class in place of empty metadata, and drop it.
+        # Spring's clients expect an `@class` entry in place of empty metadata, and discard that entry.
         metadata = fields["metadata"] or {"@class": "java.util.Collections$EmptyMap"}
         return msgspec.json.encode({**fields, "metadata": metadata})[:-1]
 

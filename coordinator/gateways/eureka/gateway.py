@@ -67,7 +67,8 @@ class EurekaApi:
         node.require_user()
         deadline = node.timing.deadline()
         if request.method in ("GET", "HEAD"):
-            # A client sees what it wrote through this member. Like Eureka, a member needs no others to answer.
+            # Wait only for this member's own revision, so that a client sees what it wrote through this member. Like a
+            # Eureka server, the member answers without asking the others.
             await caller.catalog.reach(node.state.revision, deadline)
             forwarded = hdrs.X_FORWARDED_FOR in request.headers
             audience = Audience.of(caller.peer, proxies, forwarded=forwarded)
@@ -102,7 +103,7 @@ class EurekaApi:
 
     async def _read(self, request: web.Request, caller: Caller, question: Question) -> web.Response:
         format = JSON if "json" in request.headers.get(hdrs.ACCEPT, "") else XML
-        # Clients of Eureka expect nothing else to be compressed.
+        # Eureka's clients expect compression only for the full registry and for the delta.
         compressed = question.kind in ("all", "delta") and bool(
             _GZIP.search(request.headers.get(hdrs.ACCEPT_ENCODING, ""))
         )
@@ -130,7 +131,7 @@ class EurekaApi:
 
 
 def _segments(request: web.Request) -> list[str]:
-    """Returns the parts of the path below the prefix. Clients add slashes at its end, and double them."""
+    """Returns the path's segments after the prefix. Ignores trailing and doubled slashes, which clients send."""
     try:
         path = request.rel_url.raw_path
         parts = [unquote(part, errors="strict") for part in path.split("/") if part]

@@ -62,7 +62,7 @@ from coordinator_common.check_definitions import InvalidCheck, parse_check
 PROBE = "eureka"
 """The name of the health check."""
 PROBE_STATUS = "200-499"
-"""Clients announce a URL whether or not the program serves it, so any reply but an error of the server passes."""
+"""The HTTP statuses that pass a probe. 4xx passes because clients announce a URL even if they don't serve it."""
 
 Checks = Mapping[str, Mapping[str, Any]]
 
@@ -76,7 +76,7 @@ class Probing(NamedTuple):
 
 
 class _Stored:
-    """The keys of an instance."""
+    """Reads and writes the definition key and the state key of one instance."""
 
     def __init__(self, app: str, id: str) -> None:
         self.app = app
@@ -85,7 +85,7 @@ class _Stored:
             self.keys = definition_key(app, id), state_key(app, id)
 
     def instance(self, found: writes.Found) -> Instance | None:
-        """Returns the instance in these versions of the keys, with the state that it has apart from its checks."""
+        """Parses the instance from the given versions of its keys. Its state does not include check results."""
         definition, state = found
         if definition is None:
             return None
@@ -100,12 +100,12 @@ class _Stored:
     async def write(
         self, node: Node, puts_for: Callable[[writes.Found], tuple[Put, ...]], deadline: float
     ) -> None:
-        """Writes what follows from the present keys, atomically. What would change nothing is left out."""
+        """Atomically writes the puts that `puts_for` makes from the current keys. Skips puts that change nothing."""
 
         def make(found: writes.Found) -> Txn:
             present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
             puts = tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present)
-            # A new lease begins without the result of the probe, and so does a program at another address.
+            # Discard the result of the probe if the instance has a new lease or a new address.
             defined = [put for put in puts if put.key == self.keys[0]]
             previous = (
                 found[0]
@@ -133,7 +133,7 @@ async def register(
     """Registers an instance, or renews its lease and updates it."""
     stored = _Stored(report.app, report.id)
     checks = _checks(node, report.details, probing)
-    # Before a session is opened for it.
+    # Check all permissions before a session is opened for the instance.
     for put in _puts(node, report, checks):
         node.require(put)
     for field in VIRTUAL_ADDRESSES:
@@ -147,7 +147,7 @@ async def register(
             lost = found[0] is None or (before is not None and before.state.guarded)
             before = None if lost else before
             merged = _merged(node, before, report)
-            # Unlike an override, a drain is for one run of a program.
+            # Unlike an override, a drain applies only to one run of a program, so drop it if a new run registers.
             drained = found[0] if before and standing_of(before.state).drain is not None else None
             if drained and is_successor(drained.value, _puts(node, merged, checks)[0].value):
                 before, merged = None, _merged(node, None, report)
@@ -170,13 +170,14 @@ async def register(
 def _overridden(
     node: Node, stored: _Stored, definition: bytes, report: Report
 ) -> InstanceState | None:
-    """Returns the state of a run that returns, if it had an override when its lease ended."""
+    """Returns the state for a program that registers again after its lease ended, if it keeps an override."""
     run = presumed_run(node, stored.keys, definition)
     if run is None or run.state is None or not (before := standing_of(run.state)).override:
         return None
     if report.standing.status == STARTING != before.status:
         return None  # The program has restarted.
-    # A restart changes this timestamp. Some clients also change it when they return.
+    # A restart changes `dirty_ms`. But some clients also change it whenever they register again, so a new value does
+    # not prove a restart.
     own = (parse_object(run.definition.kv.value) or {}).get("own")
     unchanged = isinstance(own, dict) and own.get("dirty_ms") == report.details.dirty_ms
     if runs.state_kept(None, run, uncertain=not unchanged and before.override != DOWN) is None:
@@ -186,13 +187,13 @@ def _overridden(
 
 
 def _merged(node: Node, before: Instance | None, report: Report) -> Report:
-    """Returns what is stored for a registration."""
+    """Merges a registration with the existing instance, if any, and returns the registration to store."""
     if before is None:
         return report._replace(standing=after_registration(None, report.standing))
     standing, details = standing_of(before.state), own_details(before)
     if details is not None:
         if report.dated and details.dirty_ms > report.details.dirty_ms:
-            # The request was overtaken by a newer one.
+            # A newer registration has overtaken this request, so keep the stored fields.
             details = permitted(node.state, before, details)
             return report._replace(
                 standing=standing, metadata=dict(before.metadata), details=details
@@ -203,7 +204,8 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
 
 
 def _ttl_ms(node: Node, details: Details) -> int:
-    # Eureka evicts late, so there are instances that renew less often than their duration requires.
+    # A lease lasts for at least two renewal intervals. Eureka evicts late, so some instances get by there with a
+    # duration that is too short for their interval.
     ttl_ms = 1000 * max(details.duration_s or DURATION_S, 2 * details.renewal_s)
     return min(max(ttl_ms, node.limits.session_ttl_ms_min), node.limits.session_ttl_ms_max)
 
@@ -223,7 +225,7 @@ def _checks(node: Node, details: Details, probing: Probing | None) -> Checks:
     try:
         parse_check(check, details.ip_address, details.port[0], node.limits.check_interval_ms_min)
     except InvalidCheck:
-        # Eureka accepts any text there.
+        # Eureka accepts any text as the URL, so register the instance without a probe.
         return {}
     return {PROBE: check}
 
@@ -257,10 +259,10 @@ def _is_address(address: str) -> bool:
 
 
 async def renew(node: Node, app: str, id: str, dirty_ms: int, deadline: float) -> None:
-    """Keeps a lease alive, without a write. `dirty_ms`: when the instance last changed, by its own account."""
+    """Keeps a lease alive, without a write. `dirty_ms` is the `lastDirtyTimestamp` that the instance has sent."""
     stored = _Stored(app, id)
     if not await _renewed(node, stored, dirty_ms, deadline):
-        # This member may not have applied yet what the instance wrote through another one.
+        # Catch up and retry: this member may not have applied yet what the instance wrote through another member.
         await node.read(local=False, min_revision=0, deadline=deadline)
         if not await _renewed(node, stored, dirty_ms, deadline):
             raise stored.missing()
@@ -278,7 +280,7 @@ async def _renewed(node: Node, stored: _Stored, dirty_ms: int, deadline: float) 
 
 
 async def cancel(node: Node, app: str, id: str, deadline: float) -> None:
-    """Removes an instance of any interface."""
+    """Removes an instance, whichever API has registered it."""
     stored = _Stored(app, id)
     await node.read(local=False, min_revision=0, deadline=deadline)
     if stored.current(node) is None:
@@ -290,7 +292,10 @@ async def cancel(node: Node, app: str, id: str, deadline: float) -> None:
 
 
 async def override(node: Node, app: str, id: str, status: str, deadline: float) -> None:
-    """Overrides the status of an instance of any interface. As in Eureka, its present status is not overridden."""
+    """Overrides the status of an instance, whichever API has registered it.
+
+    As in Eureka, this does nothing if the instance already has that status.
+    """
 
     def change(_: Instance, before: Standing) -> Standing:
         return before if before.status == status else Standing(status, status)
@@ -299,10 +304,13 @@ async def override(node: Node, app: str, id: str, status: str, deadline: float) 
 
 
 async def remove_override(node: Node, app: str, id: str, status: str, deadline: float) -> None:
-    """Removes the override. `status`: the new one; empty: the instance is to report it."""
+    """Removes the status override of an instance, and sets its status to `status`.
+
+    If `status` is empty, a Eureka client's instance becomes UNKNOWN until it reports its status again.
+    """
 
     def change(instance: Instance, before: Standing) -> Standing:
-        # Only Eureka's clients register again when their status is unknown.
+        # Only Eureka's clients register again when their status is unknown, so other instances become UP.
         default = UP if own_details(instance) is None else UNKNOWN
         return Standing(status or default) if before.override else before
 
@@ -344,7 +352,8 @@ async def add_metadata(
                 "the instance was registered through another interface; change its metadata there"
             )
             raise RequestError(Status.ABORTED, "OTHER_INTERFACE", message)
-        # The caller becomes the author, and may have more rights.
+        # Drop the virtual addresses that the previous author had no right to. The caller becomes the author, and the
+        # caller's rights might otherwise make them valid.
         metadata, details = {**instance.metadata, **pairs}, permitted(node.state, instance, details)
         report = Report(app, instance.full_id, Standing(UP), metadata, details)
         definition, _ = _puts(node, report, instance.check_definitions)

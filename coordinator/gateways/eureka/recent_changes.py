@@ -18,7 +18,7 @@ from coordinator.work.steps import TimeSlicer
 
 CHANGES_MAX = 20_000
 WHOLE_SERVICE = ""
-"""In place of an id: the settings of the service have changed, and with them perhaps its proxies."""
+"""Used in place of an instance id if the settings of the service have changed, which may include its proxies."""
 
 
 class RecentChange(NamedTuple):
@@ -27,14 +27,14 @@ class RecentChange(NamedTuple):
     time_ms: int
     revision: int
     created: bool
-    """Whether it was the first registration."""
+    """Whether the change was the instance's first registration."""
     definition: KeyValue | None
-    """The last version that was replaced or deleted, for an instance that is gone."""
+    """The last definition that was replaced or deleted. The delta describes a deleted instance with it."""
     state: KeyValue | None
 
 
 class RecentChanges:
-    """The changes within a period, up to a revision."""
+    """Tracks the last change of each instance that has changed recently."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -44,16 +44,16 @@ class RecentChanges:
         self._lost_ms = -1
         """The time up to which changes may be missing."""
         self.changes: OrderedDict[tuple[str, str], RecentChange] = OrderedDict()
-        """By service and id, the oldest first."""
+        """The last change of each instance, by service and instance id. The oldest change comes first."""
 
     def complete_since(self, since_ms: int) -> bool:
-        """Returns whether all changes since then are known. If not, any instance may have changed."""
+        """Returns whether all changes since `since_ms` are known. If not, any instance may have changed."""
         return self._lost_ms < since_ms
 
     async def advance(self, revision: int, since_ms: int, now_ms: int) -> None:
-        """Reads history up to a revision, and forgets the changes before `since_ms`. It may be cancelled."""
+        """Reads history up to a revision, and forgets the changes before `since_ms`. Cancelling this is safe."""
         if (set_back := self._node.state.time.set_back) != self._set_back:
-            # The times that were noted may be in the future now.
+            # The cluster's time was set back, so the recorded times may be in the future. Read history again.
             self._set_back, self._read, self._lost_ms = set_back, 0, -1
             self.changes.clear()
         self._skip_old(revision, since_ms, now_ms)
@@ -88,7 +88,8 @@ class RecentChanges:
 
     def _skip_old(self, revision: int, since_ms: int, now_ms: int) -> None:
         first = max(self._read, self._node.state.compacted_revision) + 1
-        # Revisions have no time until all members of a cluster record one. Then those without are the older ones.
+        # Revisions get timestamps only once all members support them. So if the newest revision has a timestamp, the
+        # revisions without one count as old. Otherwise, they count as new.
         default_ms = 0 if self._time_of(revision, 0) else now_ms
         unread = range(first, revision + 1)
         old = bisect_left(unread, since_ms, key=lambda each: self._time_of(each, default_ms))

@@ -1,4 +1,4 @@
-"""Presents the catalog as Eureka's registry. Each reply to a read shows one revision, and is encoded once for it.
+"""Presents the catalog as Eureka's registry. Each reply is encoded once for one revision, and then cached.
 
 The registry is brought up to date when a client asks, so it costs nothing on a node without Eureka's clients. Only
 services that have changed are read again, and only instances that have changed are encoded again.
@@ -42,7 +42,7 @@ DELTA_STEP_MS = 10_000
 """Old changes leave the delta in steps, at the same time on all members."""
 CACHE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 REPLY_OVERHEAD_BYTES = 512
-"""About what a reply takes in the cache besides its body and names."""
+"""The approximate memory that a cached reply takes besides its body and names."""
 INLINE_SIZE_BYTES_MAX = 64 * 1024
 """Larger replies are compressed on a thread."""
 GZIP_LEVEL = 3
@@ -50,15 +50,15 @@ _GZIP_WINDOW = 16 + zlib.MAX_WBITS
 
 ItemT = TypeVar("ItemT")
 Listed = dict[str, list[ListedInstance]]
-"""Instances by their applications."""
+"""Maps the name of each application to its instances."""
 
 
 class Question(NamedTuple):
-    """What a client asks for."""
+    """A parsed read request."""
 
     kind: Literal["all", "delta", "application", "instance", "vipAddress", "secureVipAddress"]
     name: str = ""
-    """The application in upper case, or the virtual address. For an instance it may be empty."""
+    """The application in upper case, or the virtual address. It is empty if an instance is looked up by id alone."""
     id: str = ""
     audience: Audience = CALLERS
 
@@ -66,7 +66,7 @@ class Question(NamedTuple):
 class _Service(NamedTuple):
     revision: int
     accounts_revision: int
-    """That by which its virtual addresses are permitted."""
+    """The revision of the accounts against which the instances' virtual addresses were checked."""
     entries: dict[str, ListedInstance]
     statuses: Counter[str]
 
@@ -77,11 +77,11 @@ class _Proxied(NamedTuple):
     proxies: tuple[Instance, ...]
     instances: tuple[Instance, ...]
     listed: _Service
-    """The proxies."""
+    """The proxies, in the form in which they are listed in place of the instances."""
 
 
 class Registry:
-    """Answers the questions of all users, each with the services that the user may see."""
+    """Answers the read requests of all users. Each user gets only the services that the user may see."""
 
     def __init__(self, system: User) -> None:
         self._catalog = system.catalog
@@ -91,19 +91,19 @@ class Registry:
         """The instances of all services."""
         self._proxied: dict[str, _Proxied] = {}
         self._proxy_at: dict[bytes, list[Instance]] = {}
-        """One proxy for each address that has any."""
+        """Maps each IP address that has proxies to one of them, to recognise clients that are proxies."""
         self._names: tuple[str, ...] = ()
-        """Those of `_services`, ascending."""
+        """The keys of `_services`, in ascending order."""
         self._revision = -1
-        """That of `_services`; -1 until an update is complete."""
+        """The catalog revision that `_services` reflects, or -1 until an update is complete."""
         self._accounts_revision = 0
-        """That of all `_services`, when an update is complete."""
+        """The `accounts_revision` that all of `_services` have once an update is complete."""
         self._replies: dict[Hashable, Body] = {}
         self._size_bytes = 0
         self._lock = TurnLock()
-        """Held for all work, so that nothing changes under it, and no reply is encoded twice."""
+        """Held during updates and encoding, so that the data can't change meanwhile and no reply is encoded twice."""
         self._locks = WeakValueDictionary[str, TurnLock]()
-        """By user. Only one request of each waits for `_lock`, so users take turns."""
+        """A lock for each user. Only one request of each user waits for `_lock`, so users take turns."""
         self._slicer = TimeSlicer(SYSTEM)
         """Yields to the event loop during long work on the registry.
 
@@ -113,7 +113,7 @@ class Registry:
     async def reply(
         self, user: User, question: Question, format: Format, *, compressed: bool
     ) -> Body | None:
-        """Returns the body of a reply, as new as the catalog is now; None: there is no such application or instance."""
+        """Returns the body of a reply from the current catalog, or None if there is no such application or instance."""
         wanted, catalog = self._catalog.revision, user.catalog
         everything = catalog.shows(EVERY)
         viewer = None if everything else user.node.user, self._node.state.accounts.revision
@@ -169,7 +169,7 @@ class Registry:
         catalog, services = self._catalog, self._services
         self._revision = -1
         self._drop_replies()
-        # Collected without yielding to other tasks, so that all is of one revision.
+        # Collect the changes without yielding to other tasks, so that all data is from the same revision.
         revision = catalog.revision
         revisions = {name: catalog.revision_of(name) for name in catalog.services()}
         revisions.pop(NODES, None)
@@ -214,7 +214,7 @@ class Registry:
     async def _answer(
         self, question: Question, format: Format, visible: UserCatalog | None
     ) -> Body | None:
-        """`visible`: the services of a user who may not see all."""
+        """Encodes a reply. `visible` is the user's view of the catalog, or None if the user may see all services."""
         kind, name, id, audience = question
         shows = (lambda _: True) if visible is None else visible.shows
         of_one = name and kind in ("application", "instance")
@@ -256,7 +256,7 @@ class Registry:
     async def _find(self, services: Iterable[_Service], app: str, id: str) -> ListedInstance | None:
         key = portable_id(id)
         found = [each.entries[key] async for each in self._paced(services) if key in each.entries]
-        # Any application may use the same id.
+        # Several applications may have an instance with this id; `Instance.claim` chooses among them.
         entries = (entry for entry in found if app in ("", entry.app))
         return min(entries, key=lambda entry: entry.instance.claim, default=None)
 
@@ -296,14 +296,14 @@ class Registry:
         for name in whole:
             async for entry in self._paced(services[name].entries.values()):
                 add(entry, MODIFIED)
-        # Deletions come last. If they emptied an application, Java's client would take the delta's copy of it for the
-        # next instance, with the deleted ones.
+        # Deletions come last. If they emptied an application first, Java's client would recreate it for the next added
+        # instance from the delta's copy of the application, which includes the deleted instances.
         async for entry in self._paced(deleted):
             add(entry, DELETED)
         return listed
 
     def _former(self, service: str, id: str, change: RecentChange) -> ListedInstance | None:
-        """Returns an instance that is gone, as it was; None if it never was one."""
+        """Returns the last version of a deleted instance, or None if it had no valid definition."""
         if change.definition is None:
             return None
         state = PASSING if change.state is None else parse_state(change.state.value)
@@ -313,7 +313,7 @@ class Registry:
     async def _body(
         self, document: Around, listed: Listed, actions: dict[int, str], format: Format
     ) -> Body:
-        """Returns a document with applications. `actions`: by the `id` of each entry; ADDED if it is missing."""
+        """Encodes a document with applications. `actions` maps `id(entry)` to its action, which defaults to ADDED."""
         body, between = Body(document[0], shares=True), b""
         for app, entries in listed.items():
             head, tail = format.application(app)

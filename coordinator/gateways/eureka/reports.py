@@ -19,7 +19,7 @@ from coordinator.gateways.eureka.xml_text import InvalidXml, read_xml
 
 BODY_SIZE_BYTES_MAX = 128 * 1024
 PAIRS_MAX = 1_000
-"""Of metadata, before the catalog applies its own limit."""
+"""The maximum number of metadata pairs that are parsed. The catalog applies its own limit afterwards."""
 
 _OPTIONAL_FIELDS = get_args(OptionalField)
 _NUMBER = re.compile(r"\s*-?[0-9]{1,19}\s*")
@@ -28,7 +28,7 @@ Fields = dict[str, Any]
 
 
 class Report(NamedTuple):
-    """A registration."""
+    """The parsed content of a registration request."""
 
     app: str
     id: str
@@ -36,11 +36,14 @@ class Report(NamedTuple):
     metadata: dict[str, str]
     details: Details
     dated: bool = False
-    """Whether the client has sent `details.dirty_ms`. The time of a node orders nothing, as it can go back."""
+    """Whether the client has sent `details.dirty_ms`.
+
+    If not, that field holds the node's time, which is not used to order registrations because it can go back.
+    """
 
 
 def read_report(content: bytes, app: str, now_ms: int) -> Report:
-    """Returns the registration in a body; `app`: the application in the path, in upper case. Raises RequestError."""
+    """Parses a registration. `app` is the application in the URL's path, in upper case. Raises RequestError."""
     fields = _object(_document(content), "instance")
     center = _object(fields, "dataCenterInfo")
     amazon = _pairs(center, "metadata") if center.get("name") == "Amazon" else {}
@@ -88,7 +91,7 @@ def _document(content: bytes) -> Fields:
         document = msgspec.json.decode(content, type=Fields)
     except (InvalidXml, msgspec.DecodeError, ValueError, RecursionError) as error:
         raise _refusal(f"cannot parse request body: {error}") from None
-    # Eureka does this only for JSON.
+    # Eureka converts the group name to upper case only in JSON, and not in XML.
     if group := _text(fields := _object(document, "instance"), "appGroupName"):
         fields["appGroupName"] = group.upper()
     return document
@@ -123,7 +126,7 @@ def _object(fields: Fields, name: str) -> Fields:
     value = fields.get(name)
     if isinstance(value, dict):
         return value
-    # An empty element of XML is a text.
+    # An empty XML element is parsed as a string, so a blank string counts as an empty object.
     if value is None or (isinstance(value, str) and not value.strip()):
         return {}
     raise invalid(name, "is not an object")

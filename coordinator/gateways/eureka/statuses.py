@@ -42,13 +42,13 @@ class Standing(NamedTuple):
 
     status: str
     override: str = ""
-    """Empty: there is none."""
+    """The overriding status, or an empty string if there is no override."""
     drain: str | None = None
-    """The note of a drain, which acts as the override OUT_OF_SERVICE; None: the instance is not drained."""
+    """The note of an operator's drain, or None if there is no drain. A drain acts as the override OUT_OF_SERVICE."""
 
     @property
     def state(self) -> InstanceState:
-        """The state that holds it."""
+        """The catalog state in which this status, override and drain are stored."""
         if self.drain is not None:
             if self.status == OUT_OF_SERVICE:
                 return InstanceState("draining", self.drain)
@@ -58,7 +58,7 @@ class Standing(NamedTuple):
 
 
 def standing_of(state: InstanceState) -> Standing:
-    """Returns what a state means to Eureka's clients."""
+    """Converts a catalog state to Eureka's status and override."""
     status = _STATUSES[state.status]
     if state.status == "draining":
         return Standing(status, OUT_OF_SERVICE, state.note)
@@ -70,10 +70,10 @@ def standing_of(state: InstanceState) -> Standing:
 
 
 def after_registration(before: Standing | None, sent: Standing) -> Standing:
-    """Returns the standing of an instance that registers, by Eureka's precedence.
+    """Returns the status and override of an instance after a registration, by Eureka's rules of precedence.
 
-    An instance that says that it can't serve is believed. Otherwise an override applies, and else the instance stays
-    in or out of service as it was.
+    A reported status of DOWN, STARTING or UNKNOWN always wins. Next comes an override, then a previous status of UP or
+    OUT_OF_SERVICE, and last the reported status.
     """
     override, drain = (
         (before and before.override) or sent.override,

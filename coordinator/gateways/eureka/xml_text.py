@@ -25,13 +25,13 @@ _REFERENCES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#x
 
 
 class InvalidXml(ValueError):
-    """The text is no XML, or is more than Eureka's clients send."""
+    """The text is not well-formed XML, has a DOCTYPE, or exceeds the limits on depth and elements."""
 
 
 def read_xml(content: bytes) -> dict[str, Any]:
     """Returns a document with the root element as its only field. Raises InvalidXml.
 
-    A document type is refused, so there are no entities, and nothing is fetched.
+    A DOCTYPE declaration is refused, so there are no entities, and nothing is fetched.
     """
     reader, parser = _Reader(), expat.ParserCreate()
     parser.buffer_text = True
@@ -42,7 +42,7 @@ def read_xml(content: bytes) -> dict[str, Any]:
     try:
         parser.Parse(content, True)
     except (expat.ExpatError, ValueError, LookupError) as error:
-        # The last two: an encoding that the parser does not know.
+        # The parser raises ValueError or LookupError for an encoding that it does not know.
         raise InvalidXml(str(error)[:200]) from None
     return reader.document
 
@@ -79,7 +79,7 @@ def _unescaped_name(name: str) -> str:
     def unescape(found: re.Match[str]) -> str:
         return _SHORT_ESCAPED.get(found[0]) or chr(int(found[0][2:], 16))
 
-    # Escapes are units of UTF-16.
+    # Each escape stands for a UTF-16 code unit, so surrogate pairs must be joined.
     units = _ESCAPED_IN_NAME.sub(unescape, name).encode("utf-16-le", "surrogatepass")
     return units.decode("utf-16-le", "replace")
 
@@ -103,7 +103,7 @@ def _reference(found: re.Match[str]) -> str:
     return _REFERENCES.get(found[0], "\ufffd")
 
 
-# Most are the same in all instances of a service.
+# Elements are cached because most of them are the same in all instances of a service.
 @lru_cache(maxsize=256, typed=True)
 def _plain(name: str, value: str | int) -> str:
     tag = _escaped_name(name)
@@ -118,7 +118,7 @@ def _attribute(name: str, text: str) -> str:
 def _nested(name: str, fields: Mapping[str, Any]) -> str:
     tag, attributes, content = _escaped_name(name), "", ""
     if name == "metadata":
-        # Users choose its keys, so none is taken for an attribute.
+        # Users choose the keys of metadata, so even a key that begins with `@` is written as an element.
         content = write_fields(fields)
     else:
         for key, each in fields.items():
