@@ -11,7 +11,7 @@ from coordinator.gateways.redis.requests import whole_number
 from coordinator.work.steps import TimeSlicer
 
 DEFAULT_USER = b"default"
-"""Whom a client means that sends only a password, and the user of clients that did not log in."""
+"""The user name that is assumed if a client sends only a password, and shown for clients that did not log in."""
 
 _SYNTAX_ERROR = "ERR syntax error"
 
@@ -23,11 +23,11 @@ class Refused(Exception):
 
 
 def describe(client: Connection) -> bytes:
-    """Returns the line for a client, with all fields of Redis. Those about Redis's own memory are 0."""
+    """Returns a client's line in CLIENT LIST, with all of Redis's fields. Fields about Redis's own memory are 0."""
     now = asyncio.get_running_loop().time()
     channels, patterns, shards = client.subscription_counts
     flags = "P" * bool(client.subscriptions) + "x" * (client.queued is not None)
-    # The name of a user must not look like further fields or lines.
+    # Replace whitespace, so that a user name can't look like further fields or lines.
     user = "_".join(_user(client).decode().split())
     return (
         f"id={client.number} addr={client.address} laddr={client.local_address} fd=-1 name={client.name.decode()} "
@@ -66,7 +66,7 @@ def listed(clients: Iterable[Connection], arguments: Sequence[bytes]) -> list[Co
 
 @dataclass
 class _Filters:
-    """The conditions of CLIENT KILL; a later one replaces an earlier one of its kind."""
+    """The filters of CLIENT KILL. If a filter is repeated, its last value counts."""
 
     asking: Connection
     matches: dict[bytes, Matches]
@@ -100,7 +100,7 @@ class _Filters:
 def to_kill(
     clients: Iterable[Connection], arguments: Sequence[bytes], asking: Connection
 ) -> list[Connection]:
-    """Returns the clients that CLIENT KILL means: by one address, or by pairs of filter and value. Raises Refused."""
+    """Returns the clients that CLIENT KILL selects, by one address or by filter-value pairs. Raises Refused."""
     filters = _Filters(asking, {})
     if len(arguments) == 1:
         filters.add(b"addr", arguments[0])

@@ -21,9 +21,9 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import over_limit
 
 REDIS_VERSION = "7.0.15"
-"""The version whose behaviour the replies have."""
+"""The version of Redis whose replies the gateway imitates."""
 DATABASES = 16
-"""`SELECT` accepts them all, as in Redis: channels don't belong to one."""
+"""The number of databases that `SELECT` accepts. As in Redis, channels are shared by all databases."""
 REPORT_TIMEOUT_S = 0.25
 """How long `PUBSUB` waits for other nodes that do not reply."""
 NAME_SHOWN_MAX = 128
@@ -43,7 +43,7 @@ _HELLO_NEEDS_LOGIN = (
 )
 _BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
-"""What HTTP requests look like. A page of another site can make a browser send one, with commands in its body."""
+"""Words that reveal an HTTP request. A web page could make a browser send one, with Redis commands in its body."""
 
 log = structlog.get_logger()
 
@@ -56,18 +56,18 @@ class Command:
 
     handler: Handler
     least: int
-    """How many strings a request has at least, with the names of command and subcommand."""
+    """The minimum number of strings in a request, including the names of the command and subcommand."""
     most: int | None = None
     summary: str = ""
     group: str = "connection"
     open: bool = False
-    """Whether it needs no login."""
+    """Whether the command is allowed without a login."""
     subscribed: bool = False
-    """Whether clients of protocol 2 may use it while they are subscribed."""
+    """Whether clients of protocol 2 may use the command while they are subscribed."""
     alone: bool = False
-    """Whether it can't be part of a transaction."""
+    """Whether the command is never queued in a transaction, but is run or refused at once."""
     root: bool = False
-    """Whether it needs the role root."""
+    """Whether the command needs the role root."""
 
     def accepts(self, count: int) -> bool:
         """Returns whether a request may have this many strings."""
@@ -78,7 +78,7 @@ class Commands:
     """Carries out requests."""
 
     def __init__(self, record: Callable[[Event], None]) -> None:
-        """`record`: writes to the audit log."""
+        """`record` writes an event to the audit log."""
         self._record = record
         self.clients: dict[Connection, None] = {}
         """The open connections."""
@@ -121,7 +121,7 @@ class Commands:
             if not command.open:
                 client.node.require_user()
             if command.root and not client.node.rights.root:
-                client.node.refusal(None)  # for the audit log
+                client.node.refusal(None)  # This records the refusal in the audit log.
                 self._refuse(
                     client, f"NOPERM this user has no permissions to run the '{shown}' command"
                 )
@@ -145,8 +145,8 @@ class Commands:
         client.queued_bytes += sum(map(len, request)) + STRING_OVERHEAD_BYTES * len(request)
         if client.queued_bytes > (most := client.node.limits.published_size_bytes_max):
             excess = over_limit(client.queued_bytes, most)
-            # The first refusal fails the transaction. An error for each further request could fill the connection of a
-            # client that only reads after it has sent everything.
+            # Send only one error, which is enough to fail the transaction. An error for each further request could fill
+            # the connection of a client that only reads after it has sent everything.
             if not client.spoiled:
                 self._refuse(client, f"ERR the transaction has {excess} (published_size_bytes_max)")
                 return
@@ -181,7 +181,7 @@ class Commands:
         client.reply_in_parts(confirmations(), len(names))
 
     def unsubscribe(self, client: Connection, request: Request) -> None:
-        """Ends subscriptions; without names, all of this kind."""
+        """Ends the named subscriptions, or all subscriptions of the command's kind if the request names none."""
         kind = request[0].lower()
         pattern, sharded = kind == b"punsubscribe", kind == b"sunsubscribe"
         client.flush_messages()
@@ -241,7 +241,7 @@ class Commands:
         """Counts the patterns to which somebody has subscribed."""
 
         async def count() -> bytes:
-            # Only patterns are of interest, and no channel has an empty name.
+            # Only the patterns are needed, so ask with an empty pattern, which matches no channel.
             reports = await client.node.channels(ChannelQuestion(pattern=b""), REPORT_TIMEOUT_S)
             return replies.number(
                 len({text for report in reports.values() for text, _ in report.patterns})
@@ -268,14 +268,14 @@ class Commands:
         client.end(replies.OK)
 
     def reset(self, client: Connection, request: Request) -> None:
-        """Makes the connection like a new one."""
+        """Resets the connection to its initial state."""
         client.forget_subscriptions()
         client.queued, client.protocol, client.name, client.database = None, 2, b"", 0
         client.caller.log_out()
         client.reply(replies.simple("RESET"))
 
     def select(self, client: Connection, request: Request) -> None:
-        """Does nothing: channels are the same in all databases."""
+        """Records the database number. It has no effect on channels, which all databases share."""
         number = whole_number(request[1])
         if number is None:
             client.reply(replies.error("ERR value is not an integer or out of range"))
@@ -422,7 +422,7 @@ class Commands:
             client.reply(reply)
 
     def accept(self, client: Connection, request: Request) -> None:
-        """Does nothing: what the client sets has no meaning here."""
+        """Replies OK to a client option that has no effect in this gateway."""
         client.reply(replies.OK)
 
     def help(self, client: Connection, request: Request) -> None:
@@ -472,7 +472,7 @@ class Commands:
     # --- about the server -----------------------------------------------------------------------------
 
     def info(self, client: Connection, request: Request) -> None:
-        """Describes the node, as clients expect it."""
+        """Answers INFO with the fields that client libraries expect."""
         node = client.node
         lines = (
             "# Server",
@@ -513,7 +513,7 @@ class Commands:
         )
 
     def command_docs(self, client: Connection, request: Request) -> None:
-        """Explains commands to people."""
+        """Answers COMMAND DOCS with a summary of each command."""
         names = [name.lower() for name in request[2:]] or [*COMMANDS]
         protocol = client.protocol
         client.reply(
@@ -536,7 +536,7 @@ class Commands:
 
 
 def _confirmation(client: Connection, kind: bytes, name: bytes | None) -> bytes:
-    """Returns the reply to a change of one subscription. `name`: None if there was none to end."""
+    """Returns the reply to a change of one subscription. `name` is None if there was no subscription to end."""
     protocol = client.protocol
     shown = replies.null(protocol) if name is None else replies.string(name)
     channels, patterns, shards = client.subscription_counts
@@ -548,7 +548,7 @@ def _confirmation(client: Connection, kind: bytes, name: bytes | None) -> bytes:
 def _subcommand(
     group: dict[bytes, Command], name: str, request: Request
 ) -> tuple[Command | None, str, str]:
-    """Returns a subcommand, its name, and the error if there is none."""
+    """Returns the requested subcommand or None, its full name, and the error to send if it is None."""
     if len(request) < 2:
         whole = group.get(b"")
         return whole, name, f"ERR wrong number of arguments for '{name}' command"
@@ -584,7 +584,7 @@ def _first(name: bytes) -> Command:
 
 
 def _described(name: bytes) -> bytes:
-    """Returns a command for clients: its name, arity, flags, and the positions of keys, which there are none."""
+    """Encodes a command's name, arity and flags for COMMAND. The key positions are 0, as no command takes keys."""
     command = _first(name)
     exact = command.most == command.least and not isinstance(COMMANDS[name], dict)
     arity = command.least if exact else -command.least
@@ -668,4 +668,4 @@ COMMANDS: dict[bytes, Command | dict[bytes, Command]] = {
         b"help": Command(_C.help, 2, 2),
     },
 }
-"""All commands, in lower case; a dictionary has subcommands."""
+"""All commands, by lower-case name. A command with subcommands maps to a dictionary of them."""

@@ -28,32 +28,40 @@ from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import TimeSlicer
 
 UNANSWERED_MAX = 1_000
-"""Requests without a reply so far; with more, no further ones are read."""
+"""The number of unanswered requests at which the connection stops reading further requests."""
 UNSENT_BYTES = 256 << 10
 """A client with more unsent data than this gets no further messages. Before its login, its requests wait too."""
 UNSENT_REPLIES_BYTES = 4 << 20
-"""The requests of a client with more unsent data than this wait. Libraries send a whole pipeline before they read."""
+"""A client's requests wait while it has more unsent data than this.
+
+The limit is high because client libraries send a whole pipeline before they read any reply.
+"""
 HANG_UP_S = 0.2
-"""A client that closes so soon after its request has not given up on it: it wants no reply."""
+"""If a client closes within this time of sending a request, the request is still executed.
+
+Such a client has not timed out; it just wants no reply.
+"""
 UNREAD_BYTES = 64 << 10
-"""With more data that is not read yet, the client has to wait before it sends more."""
+"""If more received bytes than this wait to be parsed, the connection stops reading from its socket."""
 AT_ONCE_MAX = 100
-"""So many subscriptions of one request are made without a pause."""
+"""A request with at most this number of subscriptions is executed without yielding to other tasks."""
 UNINTERRUPTED_MAX = 128
 """The number of requests at the start of a transaction that are carried out before any other client is served."""
 
 WAITING = frozenset(
     b"subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe exec".split()
 )
-"""Commands that wait for the replies to earlier ones: so subscriptions change between the messages that the client has
-published before and after, and messages don't come before the confirmation of their subscription.
+"""The commands that are executed only after all earlier requests have been answered.
+
+A change of subscriptions thus takes effect in order with the messages that the client itself publishes, and no message
+arrives before the confirmation of its subscription.
 """
 
 log = structlog.get_logger()
 
 
 class Owner(Protocol):
-    """What a connection needs from the gateway."""
+    """The interface of the gateway that a connection uses."""
 
     clients: dict[Connection, None]
     """The open connections."""
@@ -66,13 +74,13 @@ class Owner(Protocol):
 
 
 class _Reply:
-    """A place in the order of replies."""
+    """A slot in the queue of replies, which are sent in the order of their requests."""
 
     __slots__ = ("content",)
 
     def __init__(self, content: bytes | None = None) -> None:
         self.content = content
-        """None: the reply is not known yet."""
+        """The encoded reply, or None if it is not known yet."""
 
 
 def _join(host: str, port: int) -> str:
@@ -80,7 +88,7 @@ def _join(host: str, port: int) -> str:
 
 
 class Connection(asyncio.Protocol):
-    """A client."""
+    """The connection of one Redis client."""
 
     def __init__(self, owner: Owner, caller: Caller, number: int, node: UserNode) -> None:
         self._owner = owner
@@ -92,24 +100,24 @@ class Connection(asyncio.Protocol):
         self.string_size_bytes_max = node.limits.request_size_bytes_max
         self._reader = RequestReader(self.string_size_bytes_max)
         self._replies: deque[_Reply] = deque()
-        """Those that wait for one that is not known yet."""
+        """The queue of unsent replies. A reply that is not known yet holds back the replies behind it."""
         self._releasing = False
         """Whether `_release` is called in the next turn of the event loop."""
         self._tasks: set[asyncio.Task[bytes]] = set()
         self._full = False
-        """Whether the client has to read before it gets more."""
+        """Whether the send buffer is full, because the client has not read enough."""
         self._paused = False
-        """Whether nothing is read from the client now."""
+        """Whether reading from the socket is paused."""
         self._busy = False
-        """Whether the next request has to wait for the end of the last one."""
+        """Whether the next request has to wait until the current request has finished."""
         self._held: Request | None = None
         """A request that has to wait for the replies to earlier ones."""
         self._scheduled = False
         """Whether requests are carried out in the next turn of the event loop."""
         self._together = False
-        """Whether nothing may come between the replies that are sent now."""
+        """Whether a reply of several parts is being sent, which no pub/sub message may interrupt."""
         self._last = False
-        """Whether the last request was made: the connection closes after its reply."""
+        """Whether the connection accepts no more requests, and closes once the pending replies are sent."""
         self._closing = False
         self.number = number
         self.name = b""
@@ -120,9 +128,9 @@ class Connection(asyncio.Protocol):
         self.connected_at = self.active_at = self._loop.time()
         self.last_command = "NULL"
         self.queued: list[Queued] | None = None
-        """The requests of a transaction that has begun; None: there is none."""
+        """The requests that were queued since `MULTI`, or None outside of a transaction."""
         self.spoiled = False
-        """Whether one of them was refused."""
+        """Whether a request was refused since `MULTI`, which makes `EXEC` fail."""
         self.queued_bytes = 0
         """The approximate memory that the requests in `queued` take."""
         self._committed: deque[Queued] = deque()
@@ -132,7 +140,7 @@ class Connection(asyncio.Protocol):
     # --- asyncio.Protocol -----------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=UNSENT_BYTES)
         self.local_address = _join(*transport.get_extra_info("sockname", ("", 0))[:2])
@@ -151,7 +159,7 @@ class Connection(asyncio.Protocol):
             self._set_reading(False)
 
     def eof_received(self) -> None:
-        # The connection closes before its turn comes.
+        # Execute the waiting requests now, because the connection will be closed before its scheduled turn.
         if self._scheduled and self._loop.time() - self.active_at < HANG_UP_S:
             self._work()
 
@@ -205,7 +213,10 @@ class Connection(asyncio.Protocol):
         )
 
     def execute(self, requests: list[Queued]) -> None:
-        """Carries out a transaction, whose replies form one array. Other clients are served during a long one."""
+        """Carries out a transaction, whose replies form one array.
+
+        Other clients are served during a long transaction.
+        """
         self.answer_together()
         self.reply(b"*%d\r\n" % len(requests))
         for request in requests[:UNINTERRUPTED_MAX]:
@@ -245,7 +256,7 @@ class Connection(asyncio.Protocol):
         return not self.caller.known or self.unsent_bytes > UNSENT_REPLIES_BYTES
 
     def _schedule(self) -> None:
-        """Continues with requests that have arrived."""
+        """Schedules a later turn in which the waiting requests are executed."""
         if self._closing and not self.caller.known:
             # The client's login has ended, so the rest of its transaction would be refused.
             self._committed.clear()
@@ -273,7 +284,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def node(self) -> UserNode:
-        """The node as the client's user may use it. Raises RequestError."""
+        """The node, restricted to the rights of the client's user. Raises RequestError."""
         return self.caller.node
 
     # --- replies --------------------------------------------------------------------------------------
@@ -287,7 +298,7 @@ class Connection(asyncio.Protocol):
         return queued + self._transport.get_write_buffer_size()
 
     def reply(self, content: bytes) -> None:
-        """Sends a reply, after those to earlier requests."""
+        """Sends a reply, after the replies to earlier requests."""
         if self._replies:
             self._replies.append(_Reply(content))
         else:
@@ -311,7 +322,7 @@ class Connection(asyncio.Protocol):
     def reply_with(
         self, future: asyncio.Future[Any], encode: Callable[[Any], bytes] = replies.number
     ) -> None:
-        """Replies with the result of a future when it is there; later replies wait for it."""
+        """Replies with the result of a future once the future is done. Later replies wait for this reply."""
         place = _Reply()
         self._replies.append(place)
 
@@ -327,14 +338,14 @@ class Connection(asyncio.Protocol):
             else:
                 place.content = encode(done.result())
             if not self._releasing:
-                # Many are answered in the same turn, and are sent together.
+                # Defer sending, so that all replies that become ready in this turn go out in one write.
                 self._releasing = True
                 self._loop.call_soon(self._release)
 
         future.add_done_callback(answer)
 
     def reply_after(self, work: Coroutine[Any, Any, bytes], *, alone: bool = False) -> None:
-        """Replies with the result of a coroutine. `alone`: the next request waits for its end."""
+        """Replies with the result of a coroutine. If `alone` is set, the next request waits until it has finished."""
 
         def ended(task: asyncio.Task[bytes]) -> None:
             self._tasks.discard(task)
@@ -349,9 +360,10 @@ class Connection(asyncio.Protocol):
         self.reply_with(task, lambda content: cast("bytes", content))
 
     def reply_in_parts(self, parts: Iterator[bytes], count: int) -> None:
-        """Replies with the parts, and then with their RequestError, if any. No message comes before them.
+        """Replies with all `parts`, followed by the error if the iterator raises RequestError.
 
-        `count`: for how many strings they are made. With many, other work runs meanwhile, except in a transaction.
+        No pub/sub message is sent before the parts. `count` is the number of names in the request. If it exceeds
+        AT_ONCE_MAX, other tasks run while the parts are made, except in a transaction.
         """
         made: list[bytes] = []
 
@@ -374,7 +386,7 @@ class Connection(asyncio.Protocol):
             self.reply(b"".join(made))
 
     def _release(self) -> None:
-        """Sends the replies that wait for none that is not known yet."""
+        """Sends the queued replies, up to the first reply that is not known yet."""
         self._releasing = False
         ready = []
         while self._replies and (content := self._replies[0].content) is not None:
@@ -390,7 +402,7 @@ class Connection(asyncio.Protocol):
             self._schedule()
 
     def answer_together(self) -> None:
-        """Makes the replies until the end of this request one: no message may come between them."""
+        """Holds back pub/sub messages and further requests until all replies to the current request are sent."""
         self._together = True
 
     @property
@@ -406,10 +418,10 @@ class Connection(asyncio.Protocol):
             self._schedule()
 
     def end(self, content: bytes) -> None:
-        """Sends a last reply, after those to earlier requests, and closes the connection."""
+        """Sends a last reply, after the replies to earlier requests, and closes the connection."""
         self._last = True
         self.reply(content)
-        # The other requests of a transaction are still answered.
+        # Close later, so that the remaining requests of a transaction are still answered.
         self._loop.call_soon(self._close_after_last)
 
     def _close_after_last(self) -> None:
@@ -433,7 +445,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def subscription_counts(self) -> tuple[int, int, int]:
-        """The same for channels, patterns and shard channels separately."""
+        """The numbers of subscriptions to channels, to patterns and to shard channels."""
         found = self._subscriber
         if found is None:
             return 0, 0, 0
@@ -447,7 +459,7 @@ class Connection(asyncio.Protocol):
         return self._subscriber
 
     def deliver(self) -> None:
-        """Sends messages, unless the client is slow or gets a reply of several parts."""
+        """Sends queued pub/sub messages, unless the send buffer is full or a reply of several parts is being sent."""
         subscriber = self._subscriber
         if subscriber is None or self._closing:
             return
@@ -467,7 +479,10 @@ class Connection(asyncio.Protocol):
                 self._write(b"".join([replies.messages(each, protocol) for each in taken]))
 
     def flush_messages(self) -> None:
-        """Sends all messages that wait, before the reply that ends a subscription, except within a transaction."""
+        """Sends all queued messages, so that they precede the reply to an unsubscribe.
+
+        Does nothing in a transaction.
+        """
         if self._subscriber is not None and not self._together:
             while taken := self._subscriber.take(UNSENT_BYTES):
                 self._write(b"".join([replies.messages(each, self.protocol) for each in taken]))

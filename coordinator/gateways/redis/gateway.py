@@ -1,4 +1,4 @@
-"""Redis's pub/sub commands at an address of their own, for the channels of this cluster."""
+"""Serves the cluster's channels with Redis's pub/sub commands, at `redis_address`."""
 
 from __future__ import annotations
 

@@ -16,12 +16,12 @@ NO_LOGIN = "NOAUTH Authentication required."
 
 
 def simple(text: str) -> bytes:
-    """Returns a short text."""
+    """Encodes a simple string."""
     return f"+{text}\r\n".encode()
 
 
 def error(text: str) -> bytes:
-    """Returns an error. Its first word is its kind."""
+    """Encodes an error. The first word of `text` is the error code, such as ERR."""
     return b"-%s\r\n" % text.translate(_LINE_BREAKS).encode(errors="surrogateescape")
 
 
@@ -37,33 +37,33 @@ def failure(found: RequestError) -> bytes:
 
 
 def number(value: int) -> bytes:
-    """Returns a whole number."""
+    """Encodes an integer."""
     return b":%d\r\n" % value
 
 
 def string(content: bytes) -> bytes:
-    """Returns a string of any bytes."""
+    """Encodes a bulk string, which may contain any bytes."""
     return b"$%d\r\n%s\r\n" % (len(content), content)
 
 
 def text(content: bytes, protocol: int) -> bytes:
-    """Returns lines for people."""
+    """Encodes human-readable text: as a verbatim string in protocol 3, and as a bulk string in protocol 2."""
     return b"=%d\r\ntxt:%s\r\n" % (len(content) + 4, content) if protocol == 3 else string(content)
 
 
 def null(protocol: int) -> bytes:
-    """Returns the value that is none."""
+    """Encodes the null value."""
     return b"_\r\n" if protocol == 3 else b"$-1\r\n"
 
 
 def array(items: Iterable[bytes]) -> bytes:
-    """Returns a list of encoded replies."""
+    """Encodes an array of items that are already encoded."""
     found = list(items)
     return b"*%d\r\n%s" % (len(found), b"".join(found))
 
 
 def mapping(items: dict[bytes, bytes], protocol: int) -> bytes:
-    """Returns encoded replies by their names; version 2 has a list of names and values instead."""
+    """Encodes a map whose values are already encoded. Protocol 2 gets a flat array of names and values."""
     content = b"".join(string(name) + value for name, value in items.items())
     if protocol == 3:
         return b"%%%d\r\n%s" % (len(items), content)
@@ -71,13 +71,13 @@ def mapping(items: dict[bytes, bytes], protocol: int) -> bytes:
 
 
 def push(items: Iterable[bytes], protocol: int) -> bytes:
-    """Returns a message that is no reply to a request; in version 2 it looks like a list."""
+    """Encodes a push message, which the server may send without a request. Protocol 2 gets an array."""
     found = list(items)
     return b"%s%d\r\n%s" % (b">" if protocol == 3 else b"*", len(found), b"".join(found))
 
 
 def messages(delivery: Delivery, protocol: int) -> bytes:
-    """Returns messages to a subscriber, encoded once for all subscribers."""
+    """Encodes published messages for a subscriber. The encoding is cached for the other subscribers."""
     run, pattern = delivery
     variant = (protocol, pattern)
     found = run.rendered.get(variant)

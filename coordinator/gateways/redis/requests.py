@@ -7,19 +7,22 @@ import re
 from coordinator.limit_log import Excess
 
 LINE_SIZE_BYTES_MAX = 64 << 10
-"""The size of a request that is a line, and of a number."""
+"""The maximum size of an inline request, and of a line that announces a length."""
 STRINGS_MAX = 1 << 20
-"""Strings in one request."""
+"""The maximum number of strings in one request."""
 REQUEST_SIZE_BYTES_MAX = 16 << 20
-"""The size of all strings in one request."""
+"""The maximum total size of the strings in one request."""
 SKIPPED_SIZE_BYTES_MAX = 512 << 20
-"""The size of a string that is read and dropped, so that the connection can go on; it is Redis's own limit."""
+"""An oversized string up to this size is skipped, so that the connection stays usable. This is Redis's own limit."""
 ANONYMOUS_STRINGS_MAX = 10
 ANONYMOUS_SIZE_BYTES_MAX = 16 << 10
-"""Limits before a client has logged in."""
+"""The limits on the number of strings in a request, and on the size of each, before a client has logged in."""
 
 Queued = tuple[bytes, ...]
-"""A request that waits in a transaction. The garbage collector skips such tuples, so that many cause no long pauses."""
+"""A request that waits in a transaction.
+
+The garbage collector does not track tuples of bytes, so a large transaction causes no long collection pauses.
+"""
 
 _NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
 _ESCAPES = {ord("n"): b"\n", ord("r"): b"\r", ord("t"): b"\t", ord("b"): b"\b", ord("a"): b"\a"}
@@ -46,7 +49,7 @@ class Request(list[bytes]):
     def __init__(self, strings: Queued = ()) -> None:
         super().__init__(strings)
         self.oversized = 0
-        """The size of a string that was too large and is missing here; 0: there was none."""
+        """The size of a string that was skipped because it was too large, or 0 if no string was skipped."""
 
 
 class RequestReader:
@@ -55,17 +58,17 @@ class RequestReader:
     def __init__(self, string_size_bytes_max: int) -> None:
         self._string_size_max = string_size_bytes_max
         self.trusted = True
-        """Whether the client has logged in, or needs not."""
+        """Whether the client has logged in, or does not need to."""
         self._buffer = bytearray()
         self._position = 0
         self._request = Request()
         self._missing = 0
-        """Strings of the current request that have not arrived completely."""
+        """The number of strings of the current request that have not arrived completely."""
         self._size = -1
-        """That of the next string; negative: not known yet."""
+        """The size of the next string, or -1 if it is not known yet."""
         self._request_size = 0
         self._skipping = 0
-        """Bytes of a string that is too large which have not arrived yet."""
+        """The number of bytes of an oversized string that remain to be skipped."""
 
     def feed(self, data: bytes) -> None:
         """Adds received bytes."""
@@ -111,7 +114,7 @@ class RequestReader:
         return split_words(line)
 
     def _read_number(self, what: str) -> int | None:
-        """Returns the number after the next character; None if its line has not arrived completely."""
+        """Returns the number after the type marker `*` or `$`, or None if its line has not arrived completely."""
         end = self._buffer.find(b"\r", self._position)
         if end < 0 or end + 1 >= len(self._buffer):
             if self.unread_bytes > LINE_SIZE_BYTES_MAX:
@@ -173,7 +176,7 @@ class RequestReader:
         return True
 
     def _check_size(self, size: int) -> None:
-        """Checks the size of the next string; arranges that one that is too large is skipped."""
+        """Checks the size of the next string, and starts skipping the string if it is too large."""
         if size < 0:
             raise ProtocolError("invalid bulk length")
         if size > SKIPPED_SIZE_BYTES_MAX:
@@ -212,7 +215,7 @@ def split_words(line: bytes) -> Request:
 
 
 def _read_quoted(line: bytes, position: int, word: bytearray) -> int:
-    """Adds the content of quotes to a word; returns the position after them."""
+    """Appends the quoted text at `position` to `word`, and returns the position after the closing quote."""
     quote = line[position]
     position += 1
     while position < len(line):
