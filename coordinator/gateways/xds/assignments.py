@@ -21,44 +21,49 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 ENDPOINTS_MAX = 10_000
-"""Clients connect to all of them, and the sum of their weights must fit into 31 bits."""
+"""The limit for one assignment: clients connect to all endpoints, and the sum of the weights must fit into 31 bits."""
 ZONES_MAX = 64
-"""With more zones in a service, none is preferred, as each needs an encoding of its own."""
+"""If a service has more zones, callers don't prefer their own zone, because each zone needs a separate encoding."""
 EJECTION_KEY = "xds-ejection"
-"""Clients count an application's errors as failures, so they eject only if all endpoints have this metadata as `on`."""
+"""The metadata key that enables outlier detection, if all endpoints set it to `on`.
+
+Outlier detection is off by default because clients count an application's own errors as failures of the endpoint.
+"""
 
 _LOOPBACK = 0x7F000001
 _NEAR, _FAR, _WEIGHTLESS = range(3)
 _MAPPED = bytes(10) + b"\xff\xff"
-"""The beginning of an IPv6 address that stands for one of IPv4."""
+"""The prefix of an IPv4-mapped IPv6 address."""
 
 
 @dataclass(slots=True)
 class Assignment:
-    """Where the calls to a target go."""
+    """An encoded ClusterLoadAssignment, which lists the endpoints that get the calls to a target."""
 
     content: bytes
     """The resource without its name."""
     priorities: dict[tuple[str, int], int] = field(default_factory=dict)
     """The priority of each locality, by its zone and the weight of its endpoints."""
     ejects: bool = False
-    """See `resources.cluster`."""
+    """Whether clients stop calling endpoints whose calls fail (outlier detection)."""
     _last: tuple[str, EncodedMessage] | None = field(default=None, compare=False)
 
     @property
     def reachable(self) -> bool:
-        """Whether it has an instance."""
+        """Whether the assignment has at least one endpoint."""
         return bool(self.priorities)
 
     async def vacating(self, old: Assignment, slicer: TimeSlicer) -> Assignment:
-        """Returns this assignment with the localities that only `old` has (DESIGN.md, "Instances that return").
+        """Returns this assignment plus the localities that only `old` has (DESIGN.md, "Instances that return").
 
-        Each of these has only a placeholder that refuses connections: port 0 of a loopback address.
+        Each added locality has only a placeholder that refuses connections: port 0 of a loopback address. This makes
+        the client close its connections to the locality's former endpoints.
         """
         gone = old.priorities.keys() - self.priorities.keys()
         if not gone:
             return self
-        # Clients recognise a priority by its localities. One that keeps none of them goes last.
+        # Clients recognise a priority by its localities. So a dropped locality stays with the remaining localities of
+        # its old priority. If none remains, that priority goes last.
         moved = {old.priorities[k]: self.priorities[k] for k in old.priorities.keys() - gone}
         used, parts = set(self.priorities.values()), [self.content]
         for number, (zone, weight) in enumerate(gone):
@@ -70,7 +75,7 @@ class Assignment:
         return Assignment(b"".join(parts), self.priorities, self.ejects)
 
     def response(self, name: str, revision: int) -> EncodedMessage:
-        """Returns the message for a target: the same one for all callers in a row who spell its name alike."""
+        """Returns the response for a target. It is cached until a caller asks with another spelling of the name."""
         if self._last is None or self._last[0] != name:
             named = resources.resource(resources.ASSIGNMENT, name, self.content)
             self._last = name, resources.response(resources.ASSIGNMENT, str(revision), (named,))
@@ -85,7 +90,7 @@ class _Endpoint(NamedTuple):
 
 
 async def assignment_of(found: EndpointList, zone: str, user: str, reports: Reports) -> Assignment:
-    """Returns the assignment for callers in a zone. The first of them does the work, in slices."""
+    """Returns the assignment for callers in a zone. The first caller builds it in time slices; the others share it."""
     shared = found.rendered.get(_Assignments)
     if not isinstance(shared, _Assignments):
         shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
@@ -93,7 +98,7 @@ async def assignment_of(found: EndpointList, zone: str, user: str, reports: Repo
 
 
 class _Assignments:
-    """Those of one list of endpoints."""
+    """Builds and caches the assignments of one list of endpoints, for each zone of callers."""
 
     def __init__(self, instances: tuple[Instance, ...]) -> None:
         self._instances = instances
@@ -120,7 +125,7 @@ class _Assignments:
 async def _endpoints_of(
     instances: tuple[Instance, ...], slicer: TimeSlicer, reports: Reports
 ) -> list[_Endpoint]:
-    """Returns the instances that clients accept. Of several with one address and port, the newest counts."""
+    """Returns the instances that clients accept. If several have the same address and port, the newest is used."""
     found: dict[tuple[bytes, int], _Endpoint] = {}
     for each in instances:
         place = each.packed.removeprefix(_MAPPED), each.port
@@ -140,7 +145,10 @@ async def _endpoints_of(
 
 
 def _preferred(endpoints: list[_Endpoint]) -> set[str]:
-    """Returns the zones with at least half as many endpoints as the average one. Their callers would swamp others."""
+    """Returns the zones that have at least half as many endpoints as the average zone.
+
+    Only callers in these zones prefer their own zone. A smaller zone would be overloaded by its own callers.
+    """
     sizes = Counter(each.zone for each in endpoints if each.weight)
     if len(sizes) > ZONES_MAX:
         return set()
@@ -163,6 +171,6 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) ->
             localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
             priorities[place, weight] = priority
             await slicer.step()
-    # Clients eject the only endpoint of a priority too, so some priority must have several.
+    # Clients would eject even the only endpoint of a priority, so enable ejection only if some priority has several.
     ejects = len(endpoints) > len(tiers) and all(each.ejectable for each in endpoints)
     return Assignment(b"".join(localities), priorities, ejects)

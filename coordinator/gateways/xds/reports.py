@@ -14,33 +14,33 @@ from coordinator.catalog.instances import Instance
 from coordinator.limit_log import LINES_MAX, PERIOD_S
 
 TEXT_SIZE_MAX = 1_000
-"""Of a client's text in the log."""
+"""The maximum length of a client's error text in the log."""
 
 log = structlog.get_logger()
 
 
 class Reports(Collector):
-    """The figures of all streams of a node."""
+    """The metrics and log messages of all xDS streams of a node."""
 
     def __init__(self) -> None:
         self.streams = 0
         self.targets = Counter[str]()
-        """By user."""
+        """The number of targets that each user follows."""
         self.target_count = 0
         self._rejections = 0
         self._omissions = 0
         self._logged: dict[str, tuple[float, set[str]]] = {}
-        """For each message: when its period began, and about whom it was logged since."""
+        """For each log message, the start of its rate-limit period and the clients or services logged since then."""
 
     def count_targets(self, user: str, more: int) -> None:
-        """Notes that a user follows more targets, or fewer."""
+        """Adds `more`, which may be negative, to the number of targets that a user follows."""
         self.target_count += more
         self.targets[user] += more
         if not self.targets[user]:
             del self.targets[user]
 
     def rejected(self, client: str, user: str, type_url: str, why: str) -> None:
-        """Notes that a client has rejected a response, and goes on with an older one."""
+        """Notes that a client has rejected a response, and keeps using an older response."""
         self._rejections += 1
         kind, message = type_url.rpartition(".")[2], "an xDS client rejects an update"
         if self._may_log(message, client):
@@ -65,9 +65,13 @@ class Reports(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
-        yield GaugeMetricFamily("coordinator_xds_streams", "Streams of xDS clients.", self.streams)
         yield GaugeMetricFamily(
-            "coordinator_xds_targets", "Targets that xDS clients follow.", self.target_count
+            "coordinator_xds_streams", "Open streams of xDS clients.", self.streams
+        )
+        yield GaugeMetricFamily(
+            "coordinator_xds_targets",
+            "Targets, such as `xds:///payments`, to which xDS clients are subscribed.",
+            self.target_count,
         )
         yield CounterMetricFamily(
             "coordinator_xds_rejections",

@@ -1,7 +1,7 @@
 """Encodes the three resources of a target, each of which has the target's name.
 
-A client asks for the *listener*, whose route names a *cluster*, whose *assignment* lists the endpoints. The numbers are
-those of the fields in Envoy's API, version 3.
+A client asks for the *listener*, whose route names a *cluster*, whose *assignment* lists the endpoints. The numbers in
+this module are protobuf field numbers from Envoy's API, version 3.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ _MANAGER = _TYPES + "extensions.filters.network.http_connection_manager.v3.HttpC
 _ROUTER = _TYPES + "extensions.filters.http.router.v3.Router"
 
 EJECTION_S = 10
-"""Clients multiply it by the number of ejections in a row."""
+"""How long a failing endpoint is ejected. Clients multiply this time by the number of consecutive ejections."""
 FAILED_PERCENT = 85
-"""An endpoint is ejected if more of its calls in one second have failed."""
+"""An endpoint is ejected if more than this percentage of its calls in one second have failed."""
 CALLS_MIN = 2
-"""In that second."""
+"""The minimum number of calls that an endpoint must get in one second before it can be ejected."""
 
 
 def _text(number: int, text: str) -> bytes:
@@ -37,12 +37,12 @@ def _wrapped(number: int, value: int) -> bytes:
 
 
 def resource(type_url: str, name: str, content: bytes) -> bytes:
-    """Returns a resource of a response. `content`: its fields but the first, which is the name in all three."""
+    """Encodes a resource. `content` has all fields except the name, which is field 1 in all three resource types."""
     return field(2, _text(1, type_url) + field(2, _text(1, name) + content))
 
 
 def response(type_url: str, version: str, resources: Iterable[bytes]) -> EncodedMessage:
-    """Returns a response. Its nonce is its version, so that many streams can get the same one."""
+    """Returns a response. Its nonce is its version, so that many streams can share the encoded response."""
     head = DiscoveryResponse(version_info=version, type_url=type_url, nonce=version)
     return EncodedMessage(b"".join((head.SerializeToString(), *resources)))
 
@@ -59,10 +59,11 @@ def listener(name: str, cluster_name: str) -> bytes:
 def cluster(assignment: str, *, ejects: bool) -> bytes:
     """Returns a cluster without its name.
 
-    `assignment`: empty for that of the same name. `ejects`: whether clients stop calling endpoints whose calls fail.
+    `assignment` names the cluster's assignment; if it is empty, clients use the cluster's own name. `ejects` says
+    whether clients stop calling endpoints whose calls fail.
     """
     from_this_stream = varint_field(2, 3) + field(3, field(1, field(3, b"")) + _text(2, assignment))
-    # By default, clients fail all calls beyond 1,024 at a time.
+    # Lift the circuit breaker's limit. By default, clients fail all calls beyond 1,024 concurrent calls.
     calls_max = field(10, field(1, _wrapped(4, 2**31 - 1)))
     if not ejects:
         return from_this_stream + calls_max
@@ -80,20 +81,21 @@ def cluster(assignment: str, *, ejects: bool) -> bytes:
 
 
 def endpoint(packed: bytes, port: int, revision: int = 0) -> bytes:
-    """Returns an endpoint of a locality; `packed`: its IP address.
+    """Returns an endpoint of a locality. `packed` is its IP address.
 
-    `revision`: that of its registration. It is sent as the host name, so that grpcio connects anew when it changes.
+    `revision` is the revision of the instance's registration. It is sent as the host name, so that grpcio connects anew
+    when it changes.
     """
     address = _text(2, str(ipaddress.ip_address(packed))) + varint_field(3, port)
     return field(2, field(1, field(1, field(1, address)) + _text(3, f"r{revision}")))
 
 
 def locality(zone: str, name: str, priority: int, weight: int, endpoints: Iterable[bytes]) -> bytes:
-    """Returns a group of endpoints in an assignment. Clients use a higher `priority` if the lower ones fail."""
+    """Returns a group of endpoints in an assignment. Clients use the lowest `priority` number that works."""
     place = field(1, _text(2, zone) + _text(3, name))
     return field(2, place + b"".join(endpoints) + _wrapped(3, weight) + varint_field(5, priority))
 
 
 def refusal(why: str) -> bytes:
-    """Returns an assignment without its name that drops all calls. Some clients put `why` into the error of each."""
+    """Returns an assignment, without its name, that drops all calls. Some clients show `why` in the calls' errors."""
     return field(4, field(2, _text(1, why) + field(2, varint_field(1, 100))))

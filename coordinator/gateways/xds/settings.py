@@ -13,6 +13,9 @@ class XdsSettings(Section):
 
     xds_targets_max: int = limit(
         100_000,
-        "Targets, such as `xds:///payments`, that all xDS streams of a node follow together.",
+        "The maximum total number of targets, such as `xds:///payments`, to which the xDS streams of a node may "
+        "subscribe.",
     )
-    xds_targets_per_stream_max: int = limit(1_000, "Targets that one xDS stream follows.")
+    xds_targets_per_stream_max: int = limit(
+        1_000, "The maximum number of targets to which one xDS stream may subscribe."
+    )

@@ -31,13 +31,16 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
-"""Of a target. So the listeners of a stream fit into the 4 MiB that clients accept."""
+"""The maximum size of a target's name. It keeps the listeners of a stream within the 4 MiB that clients accept."""
 NOWHERE = "/no instance that this caller may use"
-"""A target that never has an endpoint, as it names no service. Java shows it in errors; grpc-js waits for it."""
+"""A target that never has an endpoint, as it names no service.
+
+grpc-java shows this name in its errors. grpc-js is never sent this target's assignment, so its calls wait.
+"""
 RIGHTS_CHECK_S = 1.0
 """How often a target that was refused is tried again."""
 OPENING_S = 0.25
-"""How long a stale member listens before it answers. By then, a client has named all that it has."""
+"""How long a stale member waits before its first response. By then, a client has named all resources that it has."""
 SETTLING_S = 1.0
 """How long a client gets to ask for the other resources of a new target, before a stale member ends its stream."""
 _NO_STATE = Assignment(resources.refusal("the xDS server is not current"))
@@ -57,7 +60,7 @@ def unserved(what: str) -> RequestError:
 
 
 class DiscoveryStream:
-    """Has a task for each target, which sends its changes."""
+    """Serves one stream. Each target has a task that sends the target's changes."""
 
     def __init__(
         self,
@@ -67,7 +70,7 @@ class DiscoveryStream:
         reports: Reports,
         refused: deque[str],
     ) -> None:
-        """`refused`: see `Client.should_fall_back`."""
+        """`refused` lists the node's recently refused streams; see `Client.should_fall_back`."""
         self._stream = stream
         self._node, self._catalog = user.node, user.catalog
         self._settings = settings
@@ -84,14 +87,14 @@ class DiscoveryStream:
             (LISTENER, CLUSTER, ASSIGNMENT), frozenset()
         )
         self._owed: set[str] = set()
-        """LISTENER and CLUSTER, if the client lacks the present ones."""
+        """The resource types, LISTENER or CLUSTER, for which a response is scheduled."""
         self._group = asyncio.TaskGroup()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._assignments: dict[str, Assignment] = {}
-        """By target. A new one is missing until its task has begun."""
+        """The current assignment of each target. A new target is missing until its task has made an assignment."""
         self._sending = asyncio.Lock()
         self._unanswered = 0
-        """Responses that the client has not acknowledged yet."""
+        """The number of responses that the client has not acknowledged yet."""
 
     async def run(self) -> None:
         """Serves the stream until the client ends it. Raises RequestError."""
@@ -119,17 +122,20 @@ class DiscoveryStream:
     async def _catch_up(self) -> None:
         """Reads linearizably, unless this member is stale or becomes so. Raises RequestError."""
         deadline = deadline_of(self._stream, self._node.timing)
-        # `_guard_freshness` decides how the stream ends.
+        # Ignore staleness here, because `_guard_freshness` decides how the stream ends.
         with suppress(NotCurrent):
             if not await last_lists.catch_up(self._node, self._catalog, deadline):
                 async with self._sending:
                     if not self._was_current:
                         self._was_current = True
-                        # The tasks may still have lists from before the read.
+                        # Restart the tasks, because they may still have endpoints from before the read.
                         self._start_over()
 
     def _start_over(self) -> None:
-        """Has all resources made and sent anew. No response may be half made."""
+        """Restarts all targets' tasks, which resend their resources.
+
+        Don't call this while a response is being built.
+        """
         for name, task in self._tasks.items():
             task.cancel()
             self._tasks[name] = self._group.create_task(self._follow(name))
@@ -146,7 +152,10 @@ class DiscoveryStream:
                 await self._catch_up()
 
     async def _serve_while_stale(self) -> None:
-        """Returns if this member recovers in time. Otherwise it sends the client to look for another one."""
+        """Serves the last known state for a limited time, and returns if this member recovers meanwhile.
+
+        Otherwise, ends the stream so that the client looks for another member.
+        """
         client, freshness = self._client, self._node.freshness
         if not (self._was_current or self._gives_last_state):
             if await self._recovers_by(self._loop.time() + OPENING_S):
@@ -167,7 +176,11 @@ class DiscoveryStream:
                 self._start_over()
 
     async def _recovers_by(self, deadline: float) -> bool:
-        """Waits for this member to be current. Ends the stream if it has no lists, unless that harms the client."""
+        """Returns whether this member becomes current before the deadline.
+
+        Ends the stream if the member may not serve its last known state. A stream of grpc-js stays open, because that
+        client must get an answer (see DESIGN.md).
+        """
         freshness = self._node.freshness
         with suppress(TimeoutError):
             async with asyncio.timeout_at(deadline):
@@ -180,30 +193,42 @@ class DiscoveryStream:
 
     def _divert(self) -> NoReturn:
         self._stream.divert(self._node.freshness.is_stale)
-        # After an error, grpc-js fails the calls that wait for a new target.
+        # End a stream of grpc-js without an error. After an error, that client fails the calls that wait for a new
+        # target.
         raise _Diverted if self._client.is_a(JS) else self._node.freshness.error()
 
     def _withholds(self, name: str) -> bool:
-        """Returns whether grpc-js, which must get an answer, lacks a list that this member may not give."""
+        """Returns whether the client gets a placeholder instead of a target's assignment.
+
+        That is the case for grpc-js, which must get an answer, if it lacks the assignment and this stale member may not
+        serve its last known state.
+        """
         client, freshness = self._client, self._node.freshness
         unfit = freshness.is_stale() and not freshness.offers_last_state()
         return unfit and client.is_a(JS) and client.lacks(name)
 
     def _may_send(self, type_url: str, name: str = "") -> bool:
-        """Keeps the last state from replacing what may be newer. `name`: that of an assignment."""
+        """Returns whether a resource may be sent. For an assignment, `name` is its target.
+
+        A stale member must not replace resources of the client that may be newer than its own.
+        """
         if name == NOWHERE and self._client.is_a(JS):
             return False
         if self._was_current or not self._gives_last_state:
             return self._was_current
         if type_url == LISTENER and self._client.is_a(JAVA):
-            # Its routes tell whether lists are empty.
+            # A Java client's listeners also say whether a target has endpoints (see `_routed`), so they must not be
+            # replaced by older listeners.
             return self._client.listener_revision <= self._catalog.seen
         return type_url != ASSIGNMENT or name not in self._client.lists
 
     # --- requests -----------------------------------------------------------------------------------
 
     def _acknowledges(self, request: DiscoveryRequest) -> bool:
-        """Returns whether a request only accepts a response. Most do, and so many need not wait for their turn."""
+        """Returns whether a request only acknowledges a response, as most do.
+
+        Such requests skip the scheduler's queue, but at most one does so for each response that was sent.
+        """
         names, wanted = request.resource_names, self._wanted.get(request.type_url)
         if not (self._unanswered and wanted and len(names) == len(wanted)):
             return False
@@ -240,19 +265,21 @@ class DiscoveryStream:
         if count > count_max:
             raise too_large("the number of xDS targets of one client", count, count_max)
         names = frozenset(request.resource_names)
-        # gRPC only asks for its targets. Others ask for everything in these ways.
+        # gRPC's clients always name their targets. Other clients request all resources with `*`, or with a first
+        # request that has no names.
         everything = "*" in names or not (names or request.response_nonce)
         if everything and not self._client.agent.startswith("gRPC"):
             raise unserved("requests for all resources of a type, as Envoy sends them")
         served = frozenset(name for name in names if len(name.encode()) <= NAME_SIZE_BYTES_MAX)
-        # Only the end of the stream can say why, but that would cut off the program's other targets.
+        # Ignore names that are too long, unless no other name is left. The only way to report them is to end the
+        # stream, which would cut off the program's other targets.
         if names and not served:
             size = max(len(name.encode()) for name in names)
             raise too_large("the size of an xDS target in bytes", size, NAME_SIZE_BYTES_MAX)
         return served
 
     def _follow_wanted(self) -> None:
-        """Starts and ends tasks, so that each name in the last request of any type has one."""
+        """Starts and ends tasks, so that each name in the last request of any type has a task."""
         node, reports, count_max = self._node, self._reports, self._settings.xds_targets_max
         names = frozenset[str]().union(*self._wanted.values())
         if len(names) > (own_max := self._settings.xds_targets_per_stream_max):
@@ -273,7 +300,11 @@ class DiscoveryStream:
     # --- targets ------------------------------------------------------------------------------------
 
     async def _follow(self, name: str) -> None:
-        """A target that is refused must not end the stream, which a program shares among all its targets."""
+        """Sends the changes of one target.
+
+        A refused target gets an assignment that drops all calls. It must not end the stream, which a program shares
+        among all its targets.
+        """
         await TimeSlicer(self._node.user).step()
         service, _, tag = name.partition("/")
         if (fault := service_fault(service)) is not None:
@@ -306,13 +337,14 @@ class DiscoveryStream:
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
         if old and self._client.is_a(C_CORE):
-            # It keeps the connections of a removed locality, and retries them ever more slowly.
+            # Empty the removed localities first. Otherwise, gRPC's C core keeps the connections of a removed locality,
+            # and retries them ever more slowly.
             await self._replace(name, await new.vacating(old, TimeSlicer(self._node.user)))
         await self._replace(name, new)
 
     async def _replace(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
-        # Even if it is equal, so that the old one is freed.
+        # Store the new assignment even if it is equal, so that the old object can be freed.
         self._assignments[name] = new
         if old and (old.content, old.ejects) == (new.content, new.ejects):
             return
@@ -323,13 +355,16 @@ class DiscoveryStream:
         await self._send_assignment(name)
 
     def _routed(self, assignment: Assignment) -> bool:
-        """Java ignores an empty assignment, and keeps calling the last endpoints. So its route leads NOWHERE."""
+        """Returns whether a target's listener routes to the target's own cluster, instead of NOWHERE.
+
+        grpc-java ignores an empty assignment and keeps calling the last endpoints, so it is routed to NOWHERE instead.
+        """
         return assignment.reachable or not self._client.is_a(JAVA)
 
     # --- responses ----------------------------------------------------------------------------------
 
     async def _send_assignment(self, name: str) -> None:
-        """Sends one alone, as several large ones could be more than the client accepts."""
+        """Sends an assignment in its own response, because several large ones could exceed the client's size limit."""
         async with self._sending:
             found = self._assignments.get(name)
             if found and name in self._wanted[ASSIGNMENT] and self._may_send(ASSIGNMENT, name):
@@ -341,7 +376,7 @@ class DiscoveryStream:
                 await self._stream.send(found.response(name, self._catalog.seen))
 
     def _owe(self, type_url: str) -> None:
-        """Has all listeners or all clusters sent soon: once for many targets that change together."""
+        """Schedules a response with all listeners or all clusters. Targets that change together share that response."""
         if type_url not in self._owed and self._may_send(type_url):
             self._owed.add(type_url)
             self._group.create_task(self._send_all(type_url))
@@ -352,7 +387,8 @@ class DiscoveryStream:
         async with self._sending:
             self._owed.remove(type_url)
             if not self._wanted[type_url] <= self._assignments.keys():
-                # The client may have the rest from an earlier stream. Their tasks will owe it again.
+                # Some targets have no assignment yet. A response without them would delete resources that the client
+                # may have from an earlier stream. The tasks of these targets will schedule the response again.
                 return
             for name in sorted(self._wanted[type_url]):
                 if name in self._assignments:
