@@ -18,7 +18,7 @@ PREFIX = "coordinator_"
 
 
 class NodeCollector(Collector):
-    """Reads the figures of a node at each request."""
+    """Reads the node's current values at each scrape."""
 
     def __init__(self, node: Node, measures: Measures) -> None:
         self._node = node
@@ -38,7 +38,8 @@ class NodeCollector(Collector):
     def _info(self) -> Metric:
         info = GaugeMetricFamily(
             PREFIX + "info",
-            "Always 1; the labels are `member`, `version` and `cluster`.",
+            "Identifies this node by the labels `member` (its name), `version` and `cluster` (the cluster's id). The "
+            "value is always 1.",
             labels=["member", "version", "cluster"],
         )
         cluster = f"{self._node.state.cluster_id:x}"
@@ -55,12 +56,12 @@ class NodeCollector(Collector):
             ),
             (
                 "staleness_seconds",
-                "How long ago this member last had applied everything that the cluster had committed.",
+                "Time since this member was last known to have applied everything that the cluster had committed.",
                 node.freshness.age_s_min,
             ),
             (
                 "stale",
-                "Whether this member is not current, and therefore sends its clients to others.",
+                "Whether this member's data may be outdated, so that it sends its clients to other members.",
                 node.freshness.is_stale(),
             ),
             (
@@ -70,29 +71,51 @@ class NodeCollector(Collector):
             ),
             (
                 "write_time_ahead_seconds",
-                "How far the time that writes get is ahead of the cluster's time, after a clock was ahead.",
+                "How far the timestamps of new writes are ahead of the cluster's time. This happens after a clock "
+                "was set too far ahead.",
                 node.clock.stamps_ahead_s,
             ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
-            ("term", "Term of Raft.", status.term),
-            ("committed_index", "Newest entry that is committed.", status.commit_index),
+            ("term", "Current Raft term.", status.term),
+            (
+                "committed_index",
+                "Index of the newest committed entry of the Raft log.",
+                status.commit_index,
+            ),
             (
                 "applied_index",
-                "Newest entry that is applied here. A member that is behind serves old data to local reads.",
+                "Index of the newest Raft log entry that this member has applied. A member that is behind serves old "
+                "data to local reads.",
                 status.applied_index,
             ),
-            ("journal_size_bytes", "Size of the journal.", status.journal_size_bytes),
+            (
+                "journal_size_bytes",
+                "Size of the journal, which stores the Raft log on disk.",
+                status.journal_size_bytes,
+            ),
             ("snapshot_size_bytes", "Size of the newest snapshot.", status.snapshot_size_bytes),
-            ("revision", "Newest revision.", state.revision),
-            ("compacted_revision", "History up to it is deleted.", state.compacted_revision),
+            ("revision", "Newest revision that this member has applied.", state.revision),
+            (
+                "compacted_revision",
+                "Revision up to which the history of changes has been deleted.",
+                state.compacted_revision,
+            ),
             ("keys", "Number of keys.", state.key_count),
-            ("state_size_bytes", "Size of the state, with history.", state.size_bytes),
+            (
+                "state_size_bytes",
+                "Size of the stored data, including the history of changes.",
+                state.size_bytes,
+            ),
             (
                 "state_size_max_bytes",
-                "Size of the state from which on writes that add data are refused.",
+                "Size limit of the stored data. Once it is reached, writes that add data are refused.",
                 node.limits.state_size_bytes_max,
             ),
-            ("history_size_bytes", "Size of history.", state.history_size_bytes),
+            (
+                "history_size_bytes",
+                "Size of the history of changes to keys.",
+                state.history_size_bytes,
+            ),
             (
                 "archive_size_bytes",
                 "Size of the earlier versions of documents and flags.",
@@ -102,7 +125,7 @@ class NodeCollector(Collector):
             ("watches", "Watches on this member.", node.watch_count),
             (
                 "watches_behind",
-                "Watches that read history to catch up.",
+                "Watches that lag behind the newest revision, and are catching up from history.",
                 self._measures.watches_behind,
             ),
             (
@@ -110,7 +133,11 @@ class NodeCollector(Collector):
                 "Subscriptions to channels and patterns on this member.",
                 self._measures.subscriptions,
             ),
-            ("proposals_open", "Proposals without an outcome so far.", node.open_proposals),
+            (
+                "proposals_open",
+                "Writes that this member has proposed and that still await their outcome.",
+                node.open_proposals,
+            ),
         ):
             yield GaugeMetricFamily(PREFIX + name, text, value=float(value))
         if node.disk_free_bytes is not None:
@@ -125,7 +152,7 @@ class NodeCollector(Collector):
         sessions = GaugeMetricFamily(
             PREFIX + "sessions_postponed",
             "Sessions whose expiry this member postpones as leader, by `cause`: `overload`, `reconnects`, "
-            "`silent_member`, `leader_change` or `outage`. `coordctl doctor` names the member.",
+            "`silent_member`, `leader_change` or `outage`. `coordctl doctor` names the overloaded or silent member.",
             labels=["cause"],
         )
         for cause in POSTPONEMENT_CAUSES:
@@ -135,7 +162,8 @@ class NodeCollector(Collector):
         yield sessions
         yield GaugeMetricFamily(
             PREFIX + "session_postponement_seconds",
-            "How long the most overdue of these sessions is past its TTL or disconnect grace.",
+            "Longest time for which this member, as leader, is currently keeping a session beyond its TTL or "
+            "disconnect grace period.",
             value=max((each.delay_s for each in found), default=0.0),
         )
 
@@ -144,13 +172,13 @@ class NodeCollector(Collector):
         for name, text, value in (
             (
                 "leader_changes",
-                "How often this member learned of a leader. Many changes point to a slow disk, a bad network or too "
-                "little CPU time.",
+                "How often this member learned of a new leader. Many changes point to a slow disk, a bad network or "
+                "too little CPU time.",
                 self._node.leader_changes,
             ),
             (
                 "snapshots_received",
-                "Snapshots that this member needed from a leader, as it was too far behind.",
+                "Snapshots that this member received from a leader because this member was too far behind.",
                 measures.snapshots_received,
             ),
             ("sessions_opened", "Sessions that were opened.", measures.sessions_opened),
@@ -177,12 +205,12 @@ class NodeCollector(Collector):
             ),
             (
                 "channel_messages_dropped",
-                "Messages that another member missed, as it was too slow.",
+                "Channel messages that were not forwarded to another member because that member was too slow.",
                 measures.messages_dropped,
             ),
             (
                 "channel_subscribers_cut_off",
-                "Subscribers of channels that read too slowly.",
+                "Subscribers of channels that were cut off because they read too slowly.",
                 measures.subscribers_cut_off,
             ),
         ):
@@ -196,7 +224,7 @@ class NodeCollector(Collector):
             ),
             (
                 "proposals_failed",
-                "Proposals that were refused, lost or not answered in time, by the `reason` of the error.",
+                "Proposed writes that were refused, lost or not answered in time, by the `reason` of the error.",
                 "reason",
                 measures.proposals_failed,
             ),
@@ -231,7 +259,8 @@ class NodeCollector(Collector):
             ),
             (
                 "event_loop_delay",
-                "How long all work of this member is delayed, measured 20 times per second; while it is idle, once.",
+                "Delay of this member's event loop, which holds up all its work. It is measured 20 times per second, "
+                "or once per second while the member is idle.",
                 measures.loop_delay,
             ),
         ):
@@ -251,7 +280,7 @@ class NodeCollector(Collector):
     def _troubles(self) -> Metric:
         troubles = GaugeMetricFamily(
             PREFIX + "trouble",
-            "Whether this member has the trouble (health condition) in the label `cause`.",
+            "Whether this member has the health problem that the label `cause` names, such as `disk-low`.",
             labels=["cause"],
         )
         current = self._node.trouble

@@ -12,7 +12,7 @@ from coordinator.metrics.measures import Measures
 
 
 class UpkeepCollector(Collector):
-    """Its metrics have no samples on a node without TLS, or without backups."""
+    """Collects the metrics of certificates and backups. They have no samples if TLS or backups are off."""
 
     def __init__(self, measures: Measures) -> None:
         self._measures = measures
@@ -25,19 +25,19 @@ class UpkeepCollector(Collector):
     def _certificates(self) -> Iterator[Metric]:
         expiry = GaugeMetricFamily(
             "coordinator_certificate_expiry_timestamp_seconds",
-            "When the certificates in use expire, by the `setting` that names their file: the earliest date in "
-            "the chains in use.",
+            "Earliest expiry time in the certificate chains that are in use, by the `setting` that names their file.",
             labels=["setting"],
         )
         due = GaugeMetricFamily(
             "coordinator_certificate_renewal_due",
-            "Whether they are so close to that time that the node warns, by `setting`.",
+            "Whether a certificate expires so soon that the node warns about it, by the `setting` that names its "
+            "file.",
             labels=["setting"],
         )
         failing = GaugeMetricFamily(
             "coordinator_certificate_reload_failing",
-            "Whether changed files can't be used, so that the previous ones stay in use. The `setting` of the "
-            "certificate also stands for its key and its authorities.",
+            "Whether changed TLS files could not be loaded, so that the previous files stay in use. The label "
+            "`setting` names the certificate's setting, even if the fault is in its key file or CA file.",
             labels=["setting"],
         )
         for each in self._measures.certificates():
@@ -50,13 +50,14 @@ class UpkeepCollector(Collector):
     def _backups(self) -> Iterator[Metric]:
         newest = GaugeMetricFamily(
             "coordinator_backup_timestamp_seconds",
-            "When the newest backup in `backup_dir` was taken; 0: there is none.",
+            "When the newest backup in `backup_dir` was taken, or 0 if there is no backup.",
         )
         interval = GaugeMetricFamily(
             "coordinator_backup_interval_seconds", "How often this member takes a backup."
         )
         failing = GaugeMetricFamily(
-            "coordinator_backup_failing", "Whether the last attempt to take one failed."
+            "coordinator_backup_failing",
+            "Whether the last attempt to take a scheduled backup failed.",
         )
         if (status := self._measures.backups) is not None:
             newest.add_metric([], status.newest_s)
