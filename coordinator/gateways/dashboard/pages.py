@@ -26,7 +26,7 @@ POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src {}; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""The page runs only its own scripts, and none of them can turn text into markup."""
+"""The Content Security Policy: the page runs only its own scripts, and they can't turn text into markup."""
 
 HEADERS = {
     "X-Content-Type-Options": "nosniff",
@@ -37,15 +37,15 @@ HEADERS = {
 }
 
 UI = "/{path:ui(?:/.*)?}"
-"""Where users of Consul look for a dashboard."""
+"""The path of Consul's dashboard, which redirects to `/` because users of Consul look there."""
 
 _ADDRESS = re.compile(r"[A-Za-z0-9.-]+:[0-9]{1,5}")
-"""Addresses that a policy can name; it can't name those of IPv6."""
+"""Matches the addresses that a Content Security Policy can list. Its syntax excludes IPv6 addresses."""
 
 
 @dataclass(frozen=True)
 class File:
-    """A file as it is sent."""
+    """A static file, with its compressed content and its ETag."""
 
     content_type: str
     content: bytes
@@ -55,7 +55,7 @@ class File:
 
 @cache
 def files() -> dict[str, File]:
-    """Returns all files by their paths below `/`. Those of another version of the dashboard have other paths."""
+    """Returns all files by their paths below `/`. The paths of assets contain a hash of the dashboard's files."""
     contents = {
         path.relative_to(FOLDER).as_posix(): path.read_bytes()
         for path in sorted(FOLDER.rglob("*"))
@@ -88,9 +88,9 @@ class Dashboard:
     """The page at `/` and its files."""
 
     def __init__(self, members: Callable[[], Iterable[str]], *, encrypted_only: bool) -> None:
-        """`members`: returns the addresses of all members for clients, which the page tries when its node is gone.
+        """`members` returns the client addresses of all members, which the page tries if its own node fails.
 
-        `encrypted_only`: refuse requests without TLS, as nobody should type a password there.
+        If `encrypted_only` is set, the page is refused without TLS, so that nobody sends a password unencrypted.
         """
         self._members = members
         self._encrypted_only = encrypted_only
