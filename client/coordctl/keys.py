@@ -35,6 +35,7 @@ from coordinator_client import (
     PutResult,
     RangeResult,
     RequestRefused,
+    TxnResult,
 )
 from coordinator_common.printing import visible
 from coordinator_common.subtrees.reach import EVERYTHING
@@ -117,6 +118,12 @@ def put(
         options().printer.json(output.put_json(result))
     else:
         show_put(result)
+
+
+def show_delete(result: DeleteResult) -> None:
+    options().printer.line(f"deleted {result.deleted}  revision {result.revision}")
+    if result.prevs:
+        show_kvs(result.prevs)
 
 
 def show_put(result: PutResult) -> None:
@@ -381,9 +388,7 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> N
     if printer.as_json:
         printer.json(output.delete_json(result))
     else:
-        printer.line(f"deleted {result.deleted}  revision {result.revision}")
-        if result.prevs:
-            show_kvs(result.prevs)
+        show_delete(result)
     if not result.deleted:
         fail_not_found(f"no key {'starts with ' if prefix else ''}{output.key(key)}")
     if prefix:
@@ -539,7 +544,12 @@ def txn(file: BinaryIO) -> None:
     printer = options().printer
     if printer.as_json:
         printer.json(output.txn_json(result))
-        return
+    else:
+        show_txn(result)
+
+
+def show_txn(result: TxnResult) -> None:
+    printer = options().printer
     printer.line(f"{'success' if result.succeeded else 'failure'}  revision {result.revision}")
     for response in result.responses:
         if isinstance(response, PutResult):
@@ -548,5 +558,9 @@ def txn(file: BinaryIO) -> None:
             show_range(response)
         elif isinstance(response, KeyValue):
             printer.line(output.text(response.value))
+        elif isinstance(response, DeleteResult):
+            show_delete(response)
+        elif isinstance(response, TxnResult):
+            show_txn(response)
         else:
-            printer.line(str(output.response_json(response)))
+            printer.line("(no such key)")

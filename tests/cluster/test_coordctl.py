@@ -240,6 +240,12 @@ def test_txn(shell: Shell, tmp_path: Path) -> None:
     assert second["succeeded"] is False
     assert second["responses"][0]["get"]["value"] == "mine"
     assert shell.text("txn", str(file)).splitlines()[1:] == ["mine"]
+    lock = {"key": "/t/lock"}
+    file.write_text(
+        json.dumps({"success": [{"txn": {"success": [{"delete": lock}]}}, {"get": lock}]})
+    )
+    lines = [line.split("  revision ")[0] for line in shell.text("txn", str(file)).splitlines()]
+    assert lines == ["success", "success", "deleted 1", "(no such key)"]
     refused = shell.run("txn", stdin=b'{"success": [{"swap": 1}]}', code=2)
     assert "success[0].swap: there is no such operation" in refused.stderr
 

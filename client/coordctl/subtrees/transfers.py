@@ -27,6 +27,10 @@ from coordinator_common.subtrees.kinds import Kind, copy_of, kind_of, row_of
 from coordinator_common.subtrees.reach import EVERYTHING
 
 _NEW = "it was written meanwhile, and is not deleted"
+_ALL_LEFT_OUT = (
+    "all of its keys are left out, so none is copied: "
+    "a copy skips keys with a TTL or a session, locks, and the cluster's own records"
+)
 _WRITES, _DELETES = range(2)
 """The stages of a plan."""
 
@@ -88,7 +92,7 @@ class Transfer:
                     plan.add(self._change(item), _WRITES, revision)
             if report.counts.total() and not has_keys:
                 plan.incomplete = True
-                report.fail(b"the source", "all of its keys are left out, so none is copied")
+                report.fail((b"the source " + source.selection.key).rstrip(), _ALL_LEFT_OUT)
             if mover.EXISTS in self._check(plan):
                 report.tell("nothing was changed, as these keys exist and differ")
             else:

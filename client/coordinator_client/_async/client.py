@@ -281,7 +281,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             return Session(self._connection, request, on_lost, self._writes)
 
         # Raises InvalidArgument for a wrong TTL now, before anything is sent.
-        calls.milliseconds(ttl_s, "ttl_s")
+        calls.ttl_ms(ttl_s, "ttl_s")
         if disconnect_grace_s is not None:
             calls.milliseconds(disconnect_grace_s, "disconnect_grace_s")
         validation.wait(drain_s, "drain_s")
@@ -589,7 +589,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         `ttl_s`: how many seconds a participant still counts after its program has died.
         """
-        calls.milliseconds(ttl_s, "ttl_s")
+        calls.ttl_ms(ttl_s, "ttl_s")
         metadata = {"purpose": f"/double-barriers/{validation.name(name, 'barrier')}"}
         return api.DoubleBarrier(
             self, name, count, lambda: self.session(ttl_s=ttl_s, metadata=metadata)

@@ -39,7 +39,7 @@ def open_request(
 ) -> session_pb2.SessionOpenRequest:
     """Returns the request for a new session; raises InvalidArgument. If `id` is 0, the cluster chooses the id."""
     request = session_pb2.SessionOpenRequest(
-        ttl_ms=calls.milliseconds(ttl_s, "ttl_s"),
+        ttl_ms=calls.ttl_ms(ttl_s, "ttl_s"),
         id=id,
         metadata=validation.pairs(metadata, "metadata"),
     )
