@@ -78,7 +78,16 @@ from coordinator.state.commands import (
 from coordinator.state.consul.sessions import acting_in
 from coordinator.state.describing import describe
 from coordinator.state.description import Description, Proposer
-from coordinator.state.model import SYSTEM, SYSTEM_NAME, Access, Batch, Cause, KeyValue, Session
+from coordinator.state.model import (
+    SYSTEM,
+    SYSTEM_NAME,
+    Access,
+    Batch,
+    Cause,
+    EndedTtl,
+    KeyValue,
+    Session,
+)
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
 from coordinator.state.stamp_time import StampTime
@@ -276,18 +285,16 @@ class UserNode:
     def require_user(self) -> None:
         """Raises RequestError if authentication is on and the caller is not one of the users."""
         if not self.rights.root and self._node.state.accounts.user(self._user) is None:
-            raise self._unknown(CLIENT.get())
-
-    def _unknown(self, client: str) -> RequestError:
-        error = permission_denied(f"there is no user {self._user!r}")
-        return self._refusal(denial(self._user, None), error, client)
+            raise self.refusal(None)
 
     def refusal(self, need: Need | None) -> RequestError:
         """Returns the error for a missing right, and records it. None means that root or a login is needed."""
         return self._lacking(need, CLIENT.get())
 
     def _lacking(self, need: Need | None, client: str) -> RequestError:
-        if need is None:
+        if self._node.state.accounts.user(self._user) is None:
+            error = permission_denied(f"there is no user {self._user!r}")
+        elif need is None:
             error = permission_denied("this needs the role root")
         else:
             other = Access.READ if need.access is Access.WRITE else Access.WRITE
@@ -316,7 +323,7 @@ class UserNode:
             return self._lacking(need, client)
         sessions = [id for id in (*command.sessions, command.numbered_in) if id]
         if not sessions:
-            return self._unknown(client)
+            return self._lacking(None, client)
         return self._refusal(denial_of_sessions(self._user, sessions), _not_own(), client)
 
     def _authorise(self, command: Command) -> Description:
@@ -758,6 +765,10 @@ class UserState:
     def session_keys(self, id: int) -> tuple[bytes, ...]:
         self._user.require_session(id, Access.READ)
         return self._node.state.session_keys(id)
+
+    def ended_ttl(self, id: int) -> EndedTtl | None:
+        self._user.require_root()
+        return self._node.state.ended_ttl(id)
 
     def session_key_count(self, id: int) -> int:
         return sum(1 for _ in self._user.readable_keys_of(id))

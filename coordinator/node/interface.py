@@ -31,7 +31,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool, Shares
 from coordinator.state.accounts import Accounts, Concerned
 from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn, Write
-from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
+from coordinator.state.model import SYSTEM, Batch, Cause, EndedTtl, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
 from coordinator.state.stamp_time import StampTime
@@ -180,6 +180,8 @@ class State(Protocol):
     def sessions_of(self, author: str, start_after: int) -> Iterator[Session]: ...
 
     def session_keys(self, id: int) -> tuple[bytes, ...]: ...
+
+    def ended_ttl(self, id: int) -> EndedTtl | None: ...
 
     def session_key_count(self, id: int) -> int: ...
 

@@ -64,6 +64,7 @@ from coordinator.state.consul.entries import EntryTransaction
 from coordinator.state.describing import describe
 from coordinator.state.description import Description
 from coordinator.state.digest import DigestParts
+from coordinator.state.ended_ttls import EndedTtls
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.holdings import Holdings
 from coordinator.state.keyspace import Keyspace, parent_of
@@ -79,6 +80,7 @@ from coordinator.state.model import (
     VERSION,
     Batch,
     Cause,
+    EndedTtl,
     Head,
     KeyValue,
     RaisedAlarm,
@@ -130,6 +132,7 @@ class StateMachine:
     def __init__(self) -> None:
         self._keyspace = Keyspace()
         self._sessions = Sessions()
+        self._ended_ttls = EndedTtls()
         self._replaced = ReplacedStates()
         self._cluster_id = 0
         self._leader_term = 0
@@ -443,6 +446,11 @@ class StateMachine:
 
     def session_key_count(self, id: int) -> int:
         return self._keyspace.key_count_of(id)
+
+    def ended_ttl(self, id: int) -> EndedTtl | None:
+        """Returns what this member remembers of an ended session that gave keys a TTL."""
+        # A snapshot from the leader may have brought the session back.
+        return None if id in self._sessions else self._ended_ttls.get(id)
 
     def has_result(self, request: RequestId) -> bool:
         """Returns whether the result of a numbered write is stored."""
@@ -861,6 +869,7 @@ class StateMachine:
             "" if self._version < 2 else command.author,
         )
         self._sessions.open(session)
+        self._ended_ttls.opened(session.id)
         self._applied.opened.append(session)
         if isinstance(command, ConsulSessionOpen):
             stamp = self._stamp_of(command.author)
@@ -906,7 +915,10 @@ class StateMachine:
             self._record(batch)
         self._applied.ended.append(id)
         self._authorisation.forget(id)
-        return SessionResult(self._sessions.end(id), end.deleted)
+        session = self._sessions.end(id)
+        if cause is Cause.SESSION_CLOSED and not end.events:
+            self._ended_ttls.closed_empty(session, self.revision, self.time.time_ms)
+        return SessionResult(session, end.deleted)
 
     def _set_alarm(self, command: SetAlarm) -> Result:
         others = {alarm for alarm in self.alarms if alarm != command.alarm}

@@ -268,6 +268,14 @@ class Session(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The user who opened the session; see `Stamp.author`."""
 
 
+class EndedTtl(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """A session, with the revision and the time of the state at its end; see `ended_ttls.py`."""
+
+    session: Session
+    revision: int
+    time_ms: int
+
+
 def is_system(session: Session) -> bool:
     """Returns whether a session belongs to the cluster.
 

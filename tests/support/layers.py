@@ -52,7 +52,7 @@ FACADES = {
 PACKAGES = {
     "state": allow(
         "errors",
-        "msgspec sortedcontainers xxhash coordinator_common.snapshot_format",
+        "msgspec sortedcontainers xxhash coordinator_common.key_ttl coordinator_common.snapshot_format",
         "time random os logging asyncio uuid secrets",
     ),
     "consensus.engine": allow(

@@ -288,7 +288,8 @@ class SubtreeApi:
     async def restore(self, call: HttpCall, body: Restore) -> Restored:
         """Writes an earlier version of a key again, with its flags, and its ACL unless the present one allows less.
 
-        An existing key stays in its session. A deleted one returns to its own, so not after that has ended.
+        An existing key stays in its session. A deleted one returns to its own, so not after that has ended. A key
+        with a TTL returns with its full TTL, if it was deleted less than that time ago.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))

@@ -18,6 +18,8 @@ from coordinator.state.model import SYSTEM, KeyValue, session_id
 from coordinator_common.subtrees.items import UNKNOWN_AUTHOR, Item
 from coordinator_common.subtrees.kinds import TABLE, WEBHOOKS, Kind, kind_of
 
+_SESSION_ENDED = "its session has ended"
+
 
 class Refused(Exception):
     """An item can't be written whole; the message says why."""
@@ -32,9 +34,10 @@ def require_removable(store: Store, kv: KeyValue) -> None:
 def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns: bool) -> None:
     """Checks that an item may be written. `returns`: it is an earlier version of the same key."""
     kind, session = kind_of(item), session_id(item.session)
+    find = store.joinable if returns and TABLE[kind].returns else store.state.session
     for id in session, session_of(item.key):
-        if id and store.state.session(id) is None:
-            raise Refused("its session has ended")
+        if id and find(id) is None:
+            raise Refused(_SESSION_ENDED)
     if kind is Kind.ACL_TEXT and (returns or now) and not is_missing(store.state, item.key):
         raise Refused(f"it is only {kind.value}, and sets no rights: use Consul's API")
     if TABLE[kind].copied or kind is Kind.SESSION:
@@ -60,9 +63,10 @@ def require_holder(store: Store, put: Put, now: KeyValue) -> None:
 
 def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -> None:
     """Checks that a key may join a session: the owner can close that only while it may write all its keys."""
-    accounts, session = store.state.accounts, store.state.session(put.session)
-    assert session is not None
-    if not user.may_use_session(session.id):
+    accounts, session = store.state.accounts, store.joinable(put.session)
+    if session is None:
+        raise Refused(_SESSION_ENDED)
+    if not store.may_join(user, session.id):
         raise Refused("its session belongs to another user, or has keys of others")
     unknown = accounts.user(session.author) is None
     if accounts.rights(session.author).missing(put) and not (unknown and returns):

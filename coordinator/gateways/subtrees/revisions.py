@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, partial
 
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.subtrees.store import Store
@@ -32,7 +32,7 @@ async def list_changes(
 ) -> pb.ListChangesResponse:
     """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
-    may_use_session = cache(user.may_use_session)
+    may_use_session = cache(partial(store.may_join, user))
     size, end, slicer = 0, request.start, TimeSlicer(user.user)
     for event in events[end : end + PAGE_EVENTS]:
         if size >= PAGE_SIZE_BYTES:
@@ -54,7 +54,7 @@ async def list_changes(
             deleted=event.kv is None,
             last_revision=state.last_change_of(key),
             exists=state.get(key) is not None,
-            session_ended=bool(session) and state.session(session) is None,
+            session_ended=bool(session) and store.joinable(session) is None,
             writable=rights.allow(Need(Access.WRITE, key, key + b"\0"))
             and may_use_session(session),
         )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.ownership import author_at
 from coordinator.gateways.consul.settings import ConsulSettings
@@ -9,9 +11,10 @@ from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.interface import State
 from coordinator.node.serving.znode_writes import mount
 from coordinator.plugins.interface import Host
+from coordinator.state.accounts import may_use
 from coordinator.state.commands import Range, Selector
 from coordinator.state.consul.sessions import record_in, record_key, session_of
-from coordinator.state.model import DELETED, RESTORING_VERSION, SYSTEM, KeyValue, signed_id
+from coordinator.state.model import DELETED, RESTORING_VERSION, SYSTEM, KeyValue, Session, signed_id
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.paths import is_path
@@ -72,6 +75,27 @@ class Store:
     def session_of(self, kv: KeyValue, revision: int) -> int:
         """Returns the session without which a key of that revision can't return; 0: there is none."""
         return 0 if self.outlives_session(kv, revision) else kv.session or session_of(kv.key)
+
+    def reopenable(self, id: int) -> Session | None:
+        """Returns a session that gave keys a TTL, if it ended for lack of keys less than that TTL ago."""
+        if (ended := self.state.ended_ttl(id)) is None:
+            return None
+        session = ended.session
+        if self._node.clock.now_ms() >= ended.time_ms + session.ttl_ms:
+            return None
+        if session.author and not self.state.accounts.owns(session.author, ended.revision):
+            return replace(session, author=DELETED)
+        return session
+
+    def joinable(self, id: int) -> Session | None:
+        """Returns a session that is open or can be opened again, or None if it has ended for good."""
+        return self.state.session(id) or self.reopenable(id)
+
+    def may_join(self, user: UserNode, id: int) -> bool:
+        """Returns whether a user has the right to add keys to a session, which may have to be opened again."""
+        if (ended := self.reopenable(id)) is not None:
+            return may_use(user.rights, user.user, ended, ())
+        return user.may_use_session(id)
 
     def kind_of(self, kv: KeyValue) -> Kind:
         """Returns the kind of a present key."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.account_texts import TEXTS, is_missing
-from coordinator.gateways.subtrees import guards
+from coordinator.gateways.subtrees import guards, reopening
 from coordinator.gateways.subtrees.guards import Refused
 from coordinator.gateways.subtrees.reading import UNREADABLE_ACL, Reader
 from coordinator.gateways.subtrees.store import Store
@@ -62,6 +62,7 @@ TEXT_LEFT_OUT = (
 )
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
 _LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
+_IN_SESSION = "the existing key belongs to a session, or has a TTL: delete it first"
 _OLD_VERSION = (
     "ACLs, kinds of znodes and sequence counters can be written when the upgrade is finalized: "
     "see `coordctl status`"
@@ -213,9 +214,9 @@ class Plan:
     async def _run(self, author: UserNode, txn: Txn) -> int | None:
         try:
             if author is self._user:
-                return await many_keys.run(author, txn)
+                return await reopening.run(self._store, author, txn)
             with self._user.writing_for(author.user, [put.key for put in puts_in(txn)]) as recorded:
-                if (revision := await many_keys.run(author, txn)) is None:
+                if (revision := await reopening.run(self._store, author, txn)) is None:
                     recorded.failed("KEY_CHANGED")
                 return revision
         except RequestError as error:
@@ -354,7 +355,7 @@ class Plan:
                 if not (equal and self._store.outlives_session(now)):
                     if not mode.overwrite:
                         return Outcome.EXISTS
-                    raise Refused("the existing key belongs to a session")
+                    raise Refused(_IN_SESSION)
                 session = now.session
         saved, same_znode = self._znode(change)
         owner = self._owner_of(change)

@@ -49,6 +49,7 @@ async def test_only_the_marked_session_ends_with_its_last_key(bus, removal):
     await write(bus, Put(b"/a", b"", ID))
     await write(bus, removal, node=2)
     await until(lambda: sessions(bus) == {EXPLICIT}, 0.04)
+    assert all(node.state.ended_ttl(ID).session.ttl_ms == HOUR_MS for node in bus.nodes)
 
 
 async def test_a_key_that_is_updated_or_moved_keeps_its_session(bus):

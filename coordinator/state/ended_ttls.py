@@ -1,0 +1,44 @@
+"""Remembers the sessions that gave keys a TTL, and were closed after losing their last key.
+
+History has only the id of a key's session. To restore such a key, a member also needs the session's TTL and owner.
+This memory is not part of the replicated state: snapshots don't contain it, and no command depends on it.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+import msgspec
+
+from coordinator.state.model import EndedTtl, Session
+from coordinator_common.key_ttl import MARK
+
+REMEMBERED_MAX = 20_000
+RECORD_SIZE_BYTES_MAX = 1024
+"""A session with so much metadata that its record is larger is not remembered."""
+
+
+class EndedTtls:
+    """The sessions that have ended most recently. They are kept encoded, which takes less memory."""
+
+    def __init__(self) -> None:
+        self._records = OrderedDict[int, bytes]()
+
+    def closed_empty(self, session: Session, revision: int, time_ms: int) -> None:
+        """Remembers a session that was closed without keys, if it is marked as the TTL of a key."""
+        if MARK not in session.metadata:
+            return
+        record = msgspec.msgpack.encode(EndedTtl(session, revision, time_ms))
+        if len(record) <= RECORD_SIZE_BYTES_MAX:
+            self._records[session.id] = record
+        if len(self._records) > REMEMBERED_MAX:
+            self._records.popitem(last=False)
+
+    def opened(self, id: int) -> None:
+        """Forgets a session whose id is in use again."""
+        self._records.pop(id, None)
+
+    def get(self, id: int) -> EndedTtl | None:
+        """Returns the record of a session, or None if it is not remembered."""
+        record = self._records.get(id)
+        return None if record is None else msgspec.msgpack.decode(record, type=EndedTtl)

@@ -1,0 +1,141 @@
+"""A key with a TTL can be restored, although its session has ended with it."""
+
+from __future__ import annotations
+
+import pytest
+
+from coordinator.errors import RequestError
+from coordinator.gateways.subtrees.writing import Plan
+from coordinator.state import commands as c
+from coordinator.state.model import SYSTEM
+from coordinator_common.key_ttl import MARK
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.ci
+
+ID, HOUR_MS = 2**60, 3_600_000
+
+
+async def put(place, *keys, id=ID, ttl_ms=HOUR_MS, owner="", metadata=(MARK,)):
+    await place.do(c.SessionOpen(id, ttl_ms, None, metadata, owner))
+    await place.put(*keys, session=id)
+
+
+async def delete(place, prefix="/"):
+    """Deletes keys, waits for the end of all sessions, and returns the revision."""
+    await place.delete(prefix)
+    await until(lambda: not place.state.session_count)
+    return place.state.revision
+
+
+async def restore(place, deletion, key="/a", **options):
+    body = {"key": key, "revision": deletion - 1, "replaces": 0}
+    return await place.http("/restore", body, **options)
+
+
+def session_of(place, key=b"/a"):
+    return place.state.session(place.state.get(key).session)
+
+
+async def test_deleted_keys_return_with_their_ttls(here, any_pages):
+    await put(here, "/a", "/c")
+    await put(here, "/b", id=ID + 1, ttl_ms=2 * HOUR_MS)
+    revision = await delete(here)
+    assert "3 created" in (await here.ctl("undo", revision, "--dry-run")).stdout
+    assert not here.state.session_count
+    assert (await here.ctl("undo", revision)).stdout == "3 created\n"
+    assert (await here.ctl("undo", revision)).stdout == "3 unchanged\n"
+    assert [session_of(here, key).ttl_ms / HOUR_MS for key in (b"/a", b"/b", b"/c")] == [1, 2, 1]
+    await restore(here, await delete(here))
+    assert session_of(here).ttl_ms == HOUR_MS
+
+
+@pytest.mark.parametrize("with_ttl", [False, True])
+async def test_an_overwritten_key_gets_its_ttl_back(here, with_ttl):
+    await put(here, "/a")
+    await (here.ctl("put", "/a", "new", "--ttl", 60) if with_ttl else here.put("/a", value=b"new"))
+    await until(lambda: here.state.session(ID) is None)
+    await here.ctl("undo", here.state.revision)
+    assert here.keys() == {"/a": b"v"} and session_of(here).ttl_ms == HOUR_MS
+
+
+async def test_a_restored_key_expires_for_good(here):
+    await put(here, "/a", ttl_ms=1500)
+    await restore(here, await delete(here))
+    await until(lambda: not here.keys(), 30)
+    assert "its session has ended" in (await here.ctl("undo", here.state.revision)).stderr
+
+
+async def test_the_session_may_end_while_the_key_is_being_restored(here, monkeypatch):
+    await put(here, "/a", "/b")
+    await here.delete("/a")
+    run = Plan.run
+
+    async def late(plan):
+        await here.delete("/b")
+        return await run(plan)
+
+    monkeypatch.setattr(Plan, "run", late)
+    await restore(here, here.state.revision)
+    assert session_of(here).ttl_ms == HOUR_MS
+
+
+@pytest.mark.parametrize("case", ["program", "closed", "lock", "late", "forgotten"])
+async def test_other_keys_of_ended_sessions_stay_deleted(here, monkeypatch, case):
+    key = "/locks/job/write-until-1" if case == "lock" else "/a"
+    await put(here, key, metadata=() if case == "program" else (MARK,))
+    if case == "forgotten":
+        monkeypatch.setattr("coordinator.state.ended_ttls.REMEMBERED_MAX", 0)
+    if case == "program":
+        await here.delete(key)
+    if case in ("program", "closed"):
+        await here.do(c.SessionClose(ID))
+    revision = await delete(here)
+    if case == "late":
+        later_ms = here.state.time.time_ms + HOUR_MS
+        monkeypatch.setattr(here.node.clock, "now_ms", lambda: later_ms)
+    assert f"{key} does not return" in (await here.ctl("undo", revision)).stderr
+    assert b"its session has ended" in await restore(here, revision, key, status=412)
+    assert not here.keys() and not here.state.session_count
+
+
+async def test_only_the_owner_and_root_restore_a_key(here):
+    await here.add_user("ann", "/")
+    await here.add_user("bob", "/")
+    await put(here, "/a", owner="ann")
+    revision = await delete(here)
+    assert "not in its session" in (await here.ctl("undo", revision, user="bob", code=1)).stderr
+    assert b"another user" in await restore(here, revision, user="bob", status=412)
+    await here.ctl("undo", revision, user="ann")
+    await restore(here, await delete(here), user="root")
+    assert session_of(here).author == "ann"
+
+    revision = await delete(here)
+    namesake = c.DeleteUser("ann"), c.AddUser("ann"), c.GrantRole("ann", "ann")
+    await here.do(*(c.ChangeAccounts(each, SYSTEM) for each in namesake))
+    assert b"another user" in await restore(here, revision, user="ann", status=412)
+    await restore(here, revision, user="root")
+    assert session_of(here).author == "root"
+
+
+async def test_refusals_name_the_key_and_the_remedy(here):
+    await put(here, "/a")
+    await here.put("/b")
+    refusal = (await here.ctl("cp", "/a", "/c", code=1)).stderr
+    assert "the source /a: " in refusal and "TTL" in refusal
+    assert "delete it first" in (await here.ctl("mv", "/b", "/a", "--overwrite", code=1)).stderr
+    await here.ctl("del", "/a")
+    await here.ctl("mv", "/b", "/a")
+
+
+@pytest.mark.parametrize("ttl_s", [-1, 0.01, 1e9])
+async def test_every_refusal_of_a_ttl_names_the_same_range(here, ttl_s):
+    assert "from 0.5 to 86400" in (await here.ctl("put", "/a", "v", "--ttl", ttl_s, code=2)).stderr
+
+
+async def test_a_deleted_user_is_not_told_to_get_a_right(here):
+    await here.add_user("ann", "/")
+    ann = here.hosted.host.acting_as("ann").node
+    await here.do(c.ChangeAccounts(c.DeleteUser("ann"), SYSTEM))
+    with pytest.raises(RequestError, match=r"there is no user 'ann'$"):
+        ann.require(c.Put(b"/a", b""))
