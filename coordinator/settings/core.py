@@ -1,4 +1,4 @@
-"""The settings of a node's core. Gateways and features declare theirs in their own folders."""
+"""The settings of a node's core. Gateways and features declare their settings in their own folders."""
 
 from __future__ import annotations
 
@@ -35,194 +35,234 @@ SectionT = TypeVar("SectionT", bound=Section)
 
 @dataclass(frozen=True)
 class Limits(Section):
-    """Limits of what clients, peers and files can make this node hold. Larger requests are refused, never truncated."""
+    """Limits on the resources that clients, peers and files can use. Oversized requests are refused, not truncated."""
 
     request_size_bytes_max: int = limit(
-        3 * MIB // 2, "Size of a request message.", capped_by=("proposals_size_bytes_max",)
+        3 * MIB // 2, "Maximum size of a request message.", capped_by=("proposals_size_bytes_max",)
     )
     key_size_bytes_max: int = limit(
-        8 * KIB, "Size of a key.", capped_by=("request_size_bytes_max",)
+        8 * KIB, "Maximum size of a key.", capped_by=("request_size_bytes_max",)
     )
     txn_ops_max: int = limit(
-        128, "Operations and compares in a transaction, including nested ones."
+        128,
+        "Maximum number of operations and compares in a transaction, including its nested transactions.",
     )
-    txn_depth_max: int = limit(16, "Levels of nested transactions; can only be lowered.")
+    txn_depth_max: int = limit(
+        16, "Maximum nesting depth of a transaction. This limit can only be lowered."
+    )
     range_reply_size_bytes_max: int = limit(
         3 * MIB,
-        "Size of a range reply; a longer one ends early, with `more` set. The default is below the 4 MiB that gRPC "
-        "clients accept.",
+        "Maximum size of the reply to a range request. A longer reply ends early, with `more` set. The default is "
+        "below the 4 MiB that gRPC clients accept.",
     )
     encodings_size_bytes_max: int = limit(
         8 * MIB,
-        "Each of a node's caches of encoded keys: for ranges, and for snapshots.",
+        "Maximum size of each of a node's two caches of encoded keys. One cache serves range requests, and the other "
+        "serves snapshots.",
         internal=True,
     )
-    txn_reply_size_bytes_max: int = limit(14 * MIB, "Size of the reply to a transaction or delete.")
+    txn_reply_size_bytes_max: int = limit(
+        14 * MIB, "Maximum size of the reply to a transaction or delete."
+    )
     etcd_reply_size_bytes_max: int = limit(
         48 * MIB,
-        "Size of the keys in a reply of etcd's API. Above it, a range with a limit ends early, with `more` set, and "
-        "one without is refused.",
+        "Maximum total size of the keys in a reply of etcd's API. If a range is larger, a request with a `limit` "
+        "gets a partial reply with `more` set, and a request without a `limit` is refused.",
     )
     watches_per_stream_max: int = limit(
-        10_000, "Watches on one stream.", capped_by=("watches_max",)
+        10_000, "Maximum number of watches on one stream.", capped_by=("watches_max",)
     )
-    watches_max: int = limit(250_000, "Watches on one node.")
+    watches_max: int = limit(250_000, "Maximum number of watches on one node.")
     watch_backlog_batches_max: int = limit(
         1_000,
-        "Revisions queued for one watch. A watch further behind replays them from history; a watch of `Registry` "
-        "starts over with the current instances.",
+        "Maximum number of revisions queued for one watch. A watch that falls further behind reads the revisions "
+        "from history; a watch of the `Registry` service starts over with the current instances.",
         internal=True,
     )
     watch_message_size_bytes_max: int = limit(
-        1 * MIB, "Approximate size of a message of watch events.", internal=True
+        1 * MIB, "Approximate maximum size of a message that carries watch events.", internal=True
     )
-    sessions_max: int = limit(250_000, "Open sessions.")
-    session_ttl_ms_min: int = limit(500, "Shortest TTL of a session.")
-    session_ttl_ms_max: int = limit(86_400_000, "Longest TTL of a session.")
+    sessions_max: int = limit(250_000, "Maximum number of open sessions.")
+    session_ttl_ms_min: int = limit(500, "Shortest TTL that a session may have.")
+    session_ttl_ms_max: int = limit(86_400_000, "Longest TTL that a session may have.")
     session_metadata_size_bytes_max: int = limit(
-        4 * KIB, "Size of a session's metadata.", capped_by=("request_size_bytes_max",)
+        4 * KIB, "Maximum size of a session's metadata.", capped_by=("request_size_bytes_max",)
     )
-    keep_alive_ids_max: int = limit(10_000, "Sessions in one keep-alive message.", internal=True)
+    keep_alive_ids_max: int = limit(
+        10_000, "Maximum number of sessions in one keep-alive message.", internal=True
+    )
     pipeline_calls_max: int = limit(
         4_096,
-        "Concurrent calls on one pipeline; at the limit, the node reads no further calls until some have ended.",
+        "Maximum number of concurrent calls on one pipeline (a gRPC stream that carries many calls). At the limit, "
+        "the node reads no further calls until some have ended.",
         internal=True,
     )
     pipeline_size_bytes_max: int = limit(
         16 * MIB,
-        "Total size of these calls' requests and unsent replies; at this limit, too, the node stops reading calls.",
+        "Maximum total size of the requests in progress on one pipeline and, separately, of its unsent replies. At "
+        "the limit, the node stops reading calls from that pipeline.",
         internal=True,
     )
     sequence_parents_max: int = limit(
         100_000,
-        "Parent keys with a sequence counter; above half of this, the counters of those without keys are freed.",
+        "Maximum number of parent keys that have a counter for sequential keys. Above half of this limit, the "
+        "counters of parents without child keys are freed.",
         internal=True,
     )
     bundle_size_bytes_max: int = limit(
         64 * KIB,
-        "Size of a bundle of commands in the log, which each node applies without a pause; a larger command gets a "
-        "bundle of its own.",
+        "Maximum size of a bundle, which is a batch of commands in the log that each node applies without a pause. A "
+        "larger command gets a bundle of its own.",
         internal=True,
     )
-    proposals_max: int = limit(10_000, "Writes in progress through one node.")
-    proposals_size_bytes_max: int = limit(64 * MIB, "Size of these writes.")
-    streams_max: int = limit(20_000, "Concurrent calls and streams of all clients of a node.")
+    proposals_max: int = limit(10_000, "Maximum number of writes in progress through one node.")
+    proposals_size_bytes_max: int = limit(
+        64 * MIB, "Maximum total size of the writes in progress through one node."
+    )
+    streams_max: int = limit(
+        20_000,
+        "Maximum number of concurrent calls and streams on one node, for all clients together.",
+    )
     connections_max: int = limit(
-        10_000, "Client connections; further ones are closed. Only for `front`.", descriptors=True
+        10_000,
+        "Maximum number of connections to the client port; further connections are closed. Applies only if "
+        "`grpc_host` is `front`.",
+        descriptors=True,
     )
     connection_unread_bytes_max: int = limit(
         64 * MIB,
-        "Unread data buffered for one client. Above this limit, replies to unary calls wait, and the client is "
-        "disconnected if it reads nothing for `client_stall_ms`; at four times the limit, it is disconnected at once. "
-        "Only for `front`.",
+        "Maximum size of the data that is buffered for one client until the client reads it. Above this limit, "
+        "replies to unary calls wait, and the client is disconnected if it reads nothing for `client_stall_ms`; at "
+        "four times the limit, it is disconnected at once. Applies only if `grpc_host` is `front`.",
     )
-    history_revisions_max: int = limit(100_000, "Revisions in history; older ones are compacted.")
+    history_revisions_max: int = limit(
+        100_000, "Maximum number of revisions kept in history; older revisions are compacted."
+    )
     history_size_bytes_max: int = limit(
         256 * MIB,
-        "Size of history, including old versions of keys; older revisions are compacted.",
+        "Maximum size of the history, including old versions of keys; older revisions are compacted.",
         capped_by=("state_size_bytes_max",),
     )
     archive_versions_min: int = limit(
         100,
-        "Earlier versions that are kept of each document and flag, however old they are.",
+        "Number of earlier versions of each configuration document and feature flag that are kept regardless of "
+        "their age.",
         least=0,
     )
     archive_size_bytes_max: int = limit(
         256 * MIB,
-        "Size of the earlier versions of all documents and flags; above it, the application that takes the most "
-        "loses its oldest ones.",
+        "Maximum total size of the earlier versions of all configuration documents and feature flags. Above this "
+        "limit, the application that uses the most space loses its oldest versions.",
         capped_by=("state_size_bytes_max",),
     )
     state_size_bytes_max: int = limit(
-        2 * GIB, "Size of the whole state; above it, writes that add data are refused."
+        2 * GIB,
+        "Maximum size of all data that the cluster stores. Above this limit, writes that add data are "
+        "refused.",
     )
     disk_free_bytes_min: int = limit(
         128 * MIB,
-        "Free disk space below which a node drops out. If no majority has that much, writes that add data are refused. "
-        "0 disables the check.",
+        "Minimum free disk space. A node with less space stops storing new writes. If no majority of the nodes has "
+        "this much space, writes that add data are refused. 0 disables the check.",
         least=0,
     )
     peer_frame_size_bytes_max: int = limit(
-        8 * MIB, "Size of a message between nodes; at least two of the largest requests."
+        8 * MIB,
+        "Maximum size of a message between nodes. Must be at least twice `request_size_bytes_max`.",
     )
-    peer_send_window_bytes_max: int = limit(16 * MIB, "Data in flight to one node.", internal=True)
+    peer_send_window_bytes_max: int = limit(
+        16 * MIB, "Maximum size of the data in flight to one other node.", internal=True
+    )
     snapshot_bytes_per_s_max: int = limit(
         64 * MIB,
-        "Bytes per second when sending a snapshot to a node that is too far behind to catch up from the log.",
+        "Maximum rate, in bytes per second, at which a snapshot is sent to a node that is too far behind to catch up "
+        "from the log.",
     )
     snapshot_saves_max: int = limit(
-        2, "Clients that download a snapshot from this node at the same time."
+        2, "Maximum number of clients that download a snapshot from this node at the same time."
     )
     journal_size_bytes_max: int = limit(
         64 * MIB,
-        "Size of the journal; above it, the node takes a snapshot and truncates the journal. With a larger state, the "
-        "journal grows to the size of the state. The node keeps about this much of the journal in memory.",
+        "Size of the journal (the Raft log on disk) above which the node takes a snapshot and truncates the journal. "
+        "If the stored data is larger than this value, the journal may grow to the size of that data. The node keeps "
+        "about this much of the journal in memory.",
     )
     logins_per_s_max: int = limit(
         10,
-        "Passwords that this node checks per second; further ones wait, and addresses and names take turns. A password "
-        "that this node has accepted before does not count.",
+        "Maximum number of passwords that this node checks per second. Further logins wait in a queue that is shared "
+        "fairly among client addresses and user names. A password that this node has accepted before does not count.",
     )
     logins_max: int = limit(
         200,
-        "Waiting logins and requests that set a password. Beyond it, those of the address or name with the most are "
-        "refused.",
+        "Maximum number of queued logins and queued requests that set a password. When the queue is full, the node "
+        "refuses requests of the client address or user name that has the most requests waiting.",
     )
-    account_name_size_bytes_max: int = limit(256, "Size of the name of a user or role.")
+    account_name_size_bytes_max: int = limit(256, "Maximum size of the name of a user or role.")
     password_size_bytes_max: int = limit(
-        1 * KIB, "Size of a password.", capped_by=("request_size_bytes_max",)
+        1 * KIB, "Maximum size of a password.", capped_by=("request_size_bytes_max",)
     )
     audit_file_size_bytes_max: int = limit(
-        32 * MIB, "Size of a file of the audit log before it is rotated."
+        32 * MIB, "Size at which the audit log's file is rotated."
     )
     audit_files_max: int = limit(
-        5, "Files of the audit log, including the current one; the oldest is deleted."
+        5,
+        "Maximum number of audit log files, including the current file. Rotation deletes the oldest file.",
     )
     audit_entries_per_min_max: int = limit(
         200,
-        "Distinct logins and, separately, distinct denials that the audit log records in full per minute; others are "
-        "only counted.",
+        "Maximum number of distinct logins that the audit log records in full per minute. The same limit applies "
+        "separately to denied requests. Further events are only counted.",
     )
     guard_share_percent: int = limit(
         50,
-        "If more than this percentage of a service's instances are overdue or were lost within `guard_window_ms`, the "
-        "guard (self-preservation) keeps them listed for a while.",
+        "If more than this percentage of a service's instances are overdue or were lost within `guard_window_ms`, "
+        "the guard (self-preservation) keeps those instances listed for a while.",
     )
     guard_instances_min: int = limit(
-        4, "Services with fewer instances are not protected by the guard."
+        4,
+        "Minimum number of instances that a service needs for the guard (self-preservation) to protect it.",
     )
     http_connections_max: int = limit(
         8_000,
-        "Concurrent HTTP/1 connections, including those to the client port, plus HTTP requests over HTTP/2; further "
-        "ones get status 503. Of these, 80% may wait for changes or hold a registration.",
+        "Maximum number of HTTP/1 connections (also on the client port) plus concurrent HTTP requests over HTTP/2. "
+        "Further clients get status 503. Requests that wait for changes or hold a registration open may use 80% of "
+        "this limit.",
         descriptors=True,
     )
     import_keys_max: int = limit(
         10_000,
-        "Keys that one copy, rename or import over HTTP may affect, and a bulk transaction, as of `coordctl config "
-        "push`. Over HTTP, all keys and values together may take half of `peer_frame_size_bytes_max`.",
+        "Maximum number of keys in one copy, rename or import over HTTP, or in one bulk transaction, such as "
+        "`coordctl config push` sends. Over HTTP, all keys and values together may take half of "
+        "`peer_frame_size_bytes_max`.",
     )
-    check_interval_ms_min: int = limit(1_000, "Shortest interval of a health check.")
+    check_interval_ms_min: int = limit(1_000, "Shortest interval that a health check may have.")
     channel_size_bytes_max: int = limit(
         1 * KIB,
-        "Size of the name of a channel, and of a pattern.",
+        "Maximum size of a channel name or channel pattern.",
         capped_by=("request_size_bytes_max",),
     )
-    subscriptions_max: int = limit(100_000, "Subscriptions to channels and patterns on one node.")
+    subscriptions_max: int = limit(
+        100_000, "Maximum number of subscriptions to channels and patterns on one node."
+    )
     subscriptions_per_client_max: int = limit(
-        10_000, "Subscriptions of one client.", capped_by=("subscriptions_max",)
+        10_000,
+        "Maximum number of one client's subscriptions to channels and patterns.",
+        capped_by=("subscriptions_max",),
     )
     subscriber_unread_bytes_max: int = limit(
         8 * MIB,
-        "Size of unread messages queued for one subscriber; above it, the subscriber is cut off.",
+        "Maximum total size of the unread messages queued for one subscriber. A subscriber that exceeds this limit "
+        "is cut off.",
     )
     published_size_bytes_max: int = limit(
         64 * MIB,
-        "Size of messages published through one node that are not delivered yet; above it, further ones are refused.",
+        "Maximum total size of the messages that were published through one node and are not delivered yet. Above "
+        "this limit, new messages are refused.",
     )
     peer_messages_size_bytes_max: int = limit(
         16 * MIB,
-        "Size of messages that wait to be sent to one other node; above it, that node misses messages.",
+        "Maximum total size of the published messages that wait to be sent to one other node. Above this limit, "
+        "messages for that node are dropped.",
         internal=True,
     )
 
@@ -249,7 +289,9 @@ class Timing(Section):
         "Shortest election timeout: how long a follower waits for a leader's message before it stands for election.",
     )
     election_timeout_ms_max: int = timing(
-        900, "Longest election timeout; each timeout is drawn at random between the two."
+        900,
+        "Longest election timeout; each timeout is drawn at random between `election_timeout_ms_min` and "
+        "this value.",
     )
     tick_ms: int = timing(
         20,
@@ -259,27 +301,32 @@ class Timing(Section):
     request_timeout_ms_default: int = timing(10_000, "Timeout of requests without a deadline.")
     token_ttl_ms: int = timing(
         30 * 86_400_000,
-        "How long the token of a login is valid. Clients of etcd that do not log in again need a long time.",
+        "How long the token of a login is valid. Keep this long if you have etcd clients that don't log in again "
+        "when their token expires.",
     )
     history_age_ms_max: int = timing(
-        86_400_000, "Older history is compacted; 0: no limit on age.", least=0
+        86_400_000,
+        "Maximum age of the history; older revisions are compacted. 0 means no limit on age.",
+        least=0,
     )
     archive_age_ms_min: int = timing(
         30 * 86_400_000,
-        "How long a version of a document or flag is kept after it was replaced, however many follow it.",
+        "How long a version of a configuration document or feature flag is kept after it was replaced, regardless of "
+        "the number of newer versions.",
         least=0,
     )
     digest_check_ms: int = timing(
         30_000,
-        "How often the nodes compare their states; if nothing changed, only every tenth interval; 0: never.",
+        "How often the nodes compare checksums of their data. While the data does not change, they compare a tenth "
+        "as often. 0 disables the comparison.",
         least=0,
     )
     scrub_pause_ms: int = timing(
         1000,
         "Pause between steps of the memory scrub. Each step verifies that up to 1000 records in memory still match "
         "what was applied. A pass over a million small keys takes 17 minutes. If new writes fill the whole history "
-        "meanwhile, the pass is cancelled, and the next one is up to eight times as fast; under constant heavy "
-        "writes, none may complete. 0: never.",
+        "meanwhile, the pass is cancelled, and the next pass is up to eight times as fast; under constant heavy "
+        "writes, it is possible that no pass completes. 0 disables the scrub.",
         least=0,
         internal=True,
     )
@@ -293,30 +340,33 @@ class Timing(Section):
     )
     guard_window_ms: int = timing(
         30_000,
-        "Period over which a service's losses are counted for `guard_share_percent`, and for which its instances are "
-        "then kept; 0 turns this protection off.",
+        "Period over which the guard (self-preservation) counts a service's lost instances for "
+        "`guard_share_percent`. The guard then keeps those instances listed for the same period. 0 turns the guard "
+        "off.",
         least=0,
     )
     watch_progress_ms: int = timing(
-        10_000, "How often an idle watch receives a progress message, if it asked for them."
+        10_000,
+        "How often an idle watch receives a progress message, if its client asked for such messages.",
     )
     etcd_progress_ms: int = timing(
         600_000,
-        "How often an idle watch of etcd's API receives a progress message, if it asked for them.",
+        "How often an idle watch of etcd's API receives a progress message, if its client asked for such messages.",
     )
     client_greeting_ms: int = timing(
         10_000,
-        "How long a new client connection may take to start speaking HTTP/2 (only for `front`), and how long a client "
-        "of a gateway with a port of its own, such as Redis, may take to log in, if users are set up. With TLS, "
-        "a client first has this time to begin its handshake, and again to finish it.",
+        "How long a new client connection may take to start speaking HTTP/2, if `grpc_host` is `front`. If users are "
+        "set up, this is also the login timeout of gateways with a port of their own, such as Redis. With TLS, a "
+        "client first gets this much time to begin its handshake, and as much again to finish it.",
         internal=True,
     )
     client_stall_ms: int = timing(
         30_000,
         "How long a client above `connection_unread_bytes_max` may go without reading, and how long the request "
-        "message of a call may take to arrive (both only for `front`); also how long a client may take to read one "
-        "part of etcd's `RangeStream` or of a streamed HTTP response, such as an export or a watch. A client that "
-        "pauses for longer is cut off, even below `connection_unread_bytes_max`.",
+        "message of a call may take to arrive. Both timeouts apply only if `grpc_host` is `front`. The setting also "
+        "limits how long a client may take to read one part of etcd's `RangeStream` or of a streamed HTTP response, "
+        "such as an export or a watch. A client that pauses for longer is cut off, even below "
+        "`connection_unread_bytes_max`.",
         internal=True,
     )
     drain_ms: int = timing(
@@ -326,7 +376,7 @@ class Timing(Section):
     )
     snapshot_stall_ms: int = timing(
         60_000,
-        "How long a client that downloads a snapshot may take to read one piece.",
+        "How long a client that downloads a snapshot may take to read one chunk of it.",
         internal=True,
     )
     join_ms: int = timing(
@@ -334,7 +384,8 @@ class Timing(Section):
     )
     resolve_ms: int = timing(
         60_000,
-        "How long a starting node waits until the host names in its own addresses resolve, as in a new pod.",
+        "How long a starting node waits until the host names in its own addresses resolve. In a new Kubernetes pod, "
+        "for example, they don't resolve at once.",
         least=0,
     )
     http_request_ms: int = timing(
@@ -345,15 +396,16 @@ class Timing(Section):
     )
     checks_session_ttl_ms: int = timing(
         5_000,
-        "How long until another node takes over a dead node's health checks and webhooks, 500 to 600000.",
+        "How long until another node takes over a dead node's health checks and webhooks. Must be between 500 and "
+        "600000.",
         least=500,
         most=600_000,
         internal=True,
     )
 
     def deadline(self) -> float:
-        """Returns the time of the event loop by which a request without a deadline, begun now, must be done."""
-        import asyncio  # Not at the top, as `coordinator --help` needs this module.
+        """Returns the default deadline for a request that begins now, on the event loop's clock."""
+        import asyncio  # Imported late, because `coordinator --help` needs this module.
 
         return asyncio.get_running_loop().time() + self.request_timeout_ms_default / 1000
 
@@ -370,7 +422,7 @@ class Timing(Section):
 
 @dataclass(frozen=True)
 class Member:
-    """One of the first members, configured as `name=host:port`."""
+    """An initial member of the cluster, configured as `name=host:port`."""
 
     name: str
     peer_address: str
@@ -404,39 +456,44 @@ class Settings(Section):
     name: str = text("n1", "Name of this node.", metavar="NAME")
     data_dir: str = text("coordinator-data", "Folder for journal and snapshots.", metavar="DIR")
     client_address: str = address(
-        "Where the node listens for clients.", "127.0.0.1:2379", local_port=0
+        "Address on which the node listens for clients.", "127.0.0.1:2379", local_port=0
     )
     peer_address: str = address(
-        "Where the node listens for other nodes.", "127.0.0.1:2380", tls=False, local_port=1
+        "Address on which the node listens for other nodes.",
+        "127.0.0.1:2380",
+        tls=False,
+        local_port=1,
     )
     advertised_client_address: str = remote_address(
-        "Where clients reach this node, if that is not `client_address`, as behind NAT or in a container. Empty: "
-        "`client_address`; if that names all interfaces, its port at the host by which other nodes know this one."
+        "Address at which clients reach this node, for example behind NAT or in a container. Defaults to "
+        "`client_address`. If `client_address` is a wildcard such as 0.0.0.0, the default uses the host by which "
+        "other nodes know this node."
     )
     advertised_peer_address: str = remote_address(
-        "Where other nodes reach this one, if `cluster` does not say so. Empty: `peer_address`; if that names all "
-        "interfaces, its port at this machine's host name."
+        "Address at which other nodes reach this node, if `cluster` does not list it. Defaults to `peer_address`. If "
+        "`peer_address` is a wildcard such as 0.0.0.0, the default uses this machine's host name."
     )
     cluster: tuple[Member, ...] = declare(
         (),
         Setting(
-            "The initial nodes with their peer addresses, including this one; empty: a cluster of one. Only used while "
-            "`data_dir` is empty.",
+            "The initial nodes with their peer addresses, including this node. By default, the node forms a "
+            "single-node cluster. Only used while `data_dir` is empty.",
             parse_cluster,
             "NAME=HOST:PORT,...",
         ),
     )
     join: tuple[str, ...] = items(
         "host:port",
-        "Instead of `cluster`: client addresses of a running cluster to which this node was added. Only used while "
-        "`data_dir` is empty. They may begin with `http://`, or with `https://` if this node has `tls_cert_file`.",
+        "Client addresses of a running cluster to which this node was added. Set this instead of `cluster`. Only "
+        "used while `data_dir` is empty. The addresses may begin with `http://`, or with `https://` if this node has "
+        "`tls_cert_file`.",
         lambda name, each: parse_address(name, without_schemes(each)[0]),
         JOIN_ADDRESSES_MAX,
     )
     rejoin: bool = switch(
-        "For a node that takes the place of a member, after `coordctl member replace`: while `data_dir` is empty, join "
-        "the others, and become a voter after catching up. Without `join`, it asks the other hosts in `cluster`, at "
-        "the port of `client_address`."
+        "Take the place of a member after `coordctl member replace`. If `data_dir` is empty, the node joins the "
+        "other members, and becomes a voter once it has caught up. Unless `join` is set, it contacts the other hosts "
+        "in `cluster`, at the port of its own `client_address`."
     )
     join_secret: str = text(
         "",
@@ -445,59 +502,67 @@ class Settings(Section):
     )
     cluster_token: str = text(
         "coordinator",
-        "Separates clusters whose nodes have the same names; must be the same on all initial nodes.",
+        "A string that distinguishes clusters whose nodes have the same names. Must be the same on all initial "
+        "nodes.",
     )
     hold_format: bool = switch(
-        "After an upgrade, keep the format of the previous release until `coordctl upgrade finalize`, so that nodes "
-        "can go back to it. Without this on any member, the format switches when the last one is upgraded."
+        "After an upgrade, keep the data format of the previous release until `coordctl upgrade finalize`, so that "
+        "nodes can be downgraded. If no member has this setting, the format switches when the last member is "
+        "upgraded."
     )
     tls_cert_file: str = file(
-        "Certificate of this node, or a chain, in PEM. With a certificate and key, clients must use TLS."
+        "Certificate or certificate chain that this node presents to clients, in PEM. If this and `tls_key_file` are "
+        "set, clients must use TLS."
     )
-    tls_key_file: str = file("Private key of the certificate, in PEM, without a password.")
+    tls_key_file: str = file("Private key for `tls_cert_file`, in PEM, without a password.")
     tls_client_ca_file: str = file(
-        "Certificate authorities, in PEM. If set, clients need a certificate signed by one of them."
+        "CA certificates for verifying clients, in PEM. If set, clients need a certificate signed by one of these "
+        "CAs."
     )
     tls_join_ca_file: str = file(
-        "Certificate authorities that signed the certificates of the nodes at `join`; empty: those of "
-        "`tls_client_ca_file`, or else of `peer_tls_ca_file`, or the public ones."
+        "CA certificates for verifying the nodes listed in `join`. Defaults to `tls_client_ca_file`, then to "
+        "`peer_tls_ca_file`, then to the public CAs."
     )
     tls_optional: bool = switch(
-        "Only if `grpc_host` is `front`: also accept clients without TLS, while a running cluster changes to it."
+        "Also accept clients without TLS, so that a running cluster can be migrated to TLS. Requires `grpc_host` to "
+        "be `front`."
     )
     peer_tls_cert_file: str = file(
-        "Certificate of this node for other nodes, or a chain, in PEM; it must name the member. With it, nodes must "
-        "use TLS."
+        "Certificate or certificate chain that this node presents to other nodes, in PEM. The certificate must "
+        "contain this member's name. If set, connections between nodes must use TLS."
     )
-    peer_tls_key_file: str = file("Private key of that certificate, in PEM, without a password.")
-    peer_tls_ca_file: str = file(
-        "Certificate authorities, in PEM, that sign the certificates of the nodes."
+    peer_tls_key_file: str = file(
+        "Private key for `peer_tls_cert_file`, in PEM, without a password."
     )
+    peer_tls_ca_file: str = file("CA certificates for verifying other nodes, in PEM.")
     peer_tls_optional: bool = switch(
-        "Also connect to nodes without TLS, while a running cluster changes to it."
+        "Also connect to nodes without TLS, so that a running cluster can be migrated to TLS."
     )
     login_required: bool = switch(
-        "Only serve clients on this machine until authentication is on, and refuse to turn authentication off."
+        "Until authentication is on, serve only clients on this machine. Also refuse requests to turn authentication "
+        "off."
     )
     auth_from_start: bool = switch(
-        "Serve no client until authentication is on, turn it on, and never off. A new cluster gets the user `root`, "
-        "who needs a certificate with that name, so this requires `tls_client_ca_file`."
+        "Turn authentication on at startup, serve no client before that, and refuse to turn it off. A new cluster "
+        "gets the user `root`, who logs in with a client certificate for that name, so this setting requires "
+        "`tls_client_ca_file`."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
-        "for clients need it unless these must use TLS, and `tls_client_ca_file` or `login_required` is set; "
-        "`peer_address` needs it unless nodes must use TLS. `dns_address` needs it or `dns_allow_remote`, and "
-        "`http_address` needs it unless it serves only metrics and health."
+        "for clients don't need this setting if TLS is mandatory and `tls_client_ca_file` or `login_required` is "
+        "set. `peer_address` doesn't need it if TLS between nodes is mandatory, `dns_address` doesn't if "
+        "`dns_allow_remote` is set, and `http_address` doesn't if it serves only metrics and health."
     )
     grpc_host: str = choice(
         ("front", "grpcio"),
         "Which gRPC server to run (not a host name): `front`, Coordinator's own HTTP/2 server, which uses a fraction "
-        "of the CPU time, or `grpcio`, the server of Google's library. Only `front` also answers HTTP on the "
-        "client port, and takes a client's certificate as the name of a user.",
+        "of the CPU time, or `grpcio`, the server of Google's library. Only `front` also answers HTTP on the client "
+        "port, and identifies users by their client certificates.",
     )
     http_address: str = address(
-        "An additional address for HTTP, besides the client port: the HTTP API, etcd's JSON gateway, metrics and the "
-        "health of this node. If clients must use TLS, it serves only metrics and health; empty: none.",
+        "An additional address for HTTP, besides the client port. It serves the HTTP API, etcd's JSON gateway, "
+        "metrics and the health of this node. If clients must use TLS, it serves only metrics and health. By "
+        "default, there is no additional address.",
         tls=False,
         local_port=2,
     )
@@ -505,11 +570,11 @@ class Settings(Section):
         "name", "Additional host names under which browsers may reach the HTTP API of this node."
     )
     audit_log_file: str = file(
-        "File of the audit log, which nodes must not share; empty: `audit.log` in `data_dir`."
+        "Path of the audit log. Each node needs its own file. Defaults to `audit.log` in `data_dir`."
     )
     log_level: str = choice(
         ("info", "debug", "warning", "error"),
-        "The least severe messages that are logged.",
+        "Minimum severity of the messages that are logged.",
         {"warn": "warning"},
     )
     log_format: str = choice(("text", "json"), "The format of the log.")
@@ -520,12 +585,12 @@ class Settings(Section):
 
     @property
     def sections(self) -> tuple[Section, ...]:
-        """All sections, beginning with those of the core."""
+        """All sections, beginning with the core's sections."""
         return (self, self.limits, self.timing, *self.further)
 
     @property
     def address_for_peers(self) -> str:
-        """Where other nodes reach this one, as far as the settings say."""
+        """The address at which other nodes reach this node, according to the settings."""
         listed = next((m.peer_address for m in self.cluster if m.name == self.name), "")
         return listed or self.advertised_peer_address or reachable(self.peer_address)
 
@@ -536,7 +601,7 @@ class Settings(Section):
 
     @property
     def join_addresses(self) -> tuple[str, ...]:
-        """Where a node with an empty data folder asks to join; none: it is one of the first members."""
+        """The addresses at which a node with an empty data folder asks to join. An initial member has none."""
         if self.join or not self.rejoin:
             return tuple(without_schemes(each)[0] for each in self.join)
         port = self.client_address.rpartition(":")[2]
@@ -548,11 +613,11 @@ class Settings(Section):
         return self.advertised_client_address or reachable(self.client_address, address_for_peers)
 
     def of(self, kind: type[SectionT]) -> SectionT:
-        """Returns a section; its defaults if none was given."""
+        """Returns the section of a type, with default values if no such section was given."""
         return next((each for each in self.sections if isinstance(each, kind)), None) or kind()
 
     def having(self, *sections: Section) -> Settings:
-        """Returns the same settings, with these sections in place of those of their kind."""
+        """Returns a copy of the settings in which `sections` replace the sections of the same types."""
         found = {type(each): each for each in (self.limits, self.timing, *self.further, *sections)}
         limits, timing, *further = found.values()
         assert isinstance(limits, Limits) and isinstance(timing, Timing)
@@ -621,4 +686,4 @@ class Settings(Section):
 
 
 CORE: tuple[type[Section], ...] = (Settings, Limits, Timing)
-"""The sections of every node."""
+"""The sections that every node has."""

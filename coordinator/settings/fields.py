@@ -1,9 +1,9 @@
-"""Declares settings. Each is a field of a frozen dataclass, a *section*, which stands beside the code that uses it:
+"""Declares settings. Each is a field of a *section*, a frozen dataclass defined beside the code that uses it:
 
     @dataclass(frozen=True)
     class EchoSettings(Section):
-        echo_address: str = address("Where the node serves echo clients; empty: nowhere.", local_port=9)
-        echo_connections_max: int = limit(100, "Connections of echo clients.", descriptors=True)
+        echo_address: str = address("Address for echo clients. The gateway is off by default.", local_port=9)
+        echo_connections_max: int = limit(100, "Maximum number of echo connections.", descriptors=True)
 
 The flag, the environment variable, the entry in the file, the validation, the port in local clusters and the row in the
 manual all come from this declaration. Names are unique over all sections, and end with their unit.
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from coordinator.settings.core import Settings
 
 TABLES = ("limits", "timing")
-"""The tables of the file. Their settings have no flags."""
+"""The tables of the TOML file. Their settings have no flags."""
 NETWORKS_MAX = 256
 
 _BOOLEANS = dict.fromkeys(("true", "1", "yes", "on"), True) | dict.fromkeys(
@@ -40,19 +40,19 @@ class Section:
     """The settings of one part of a node."""
 
     def check(self, settings: Settings) -> None:
-        """Raises ConfigError if the settings don't fit together. Each of them is valid by itself."""
+        """Raises ConfigError if the settings don't fit together. Each single value has already been validated."""
 
 
 @dataclass(frozen=True)
 class Listening:
-    """What the declaration of an address says about the server that listens there."""
+    """The properties of the server that listens at a declared address."""
 
     tls: bool
-    """Whether it uses the TLS settings for clients. If not, only `insecure` allows other addresses than loopback."""
+    """Whether the server uses the TLS settings for clients. If not, a non-loopback address requires `insecure`."""
     local_port: int | None
-    """Which of its ten ports a node of a local cluster uses for it; None: local clusters don't serve it."""
+    """The index of this port among a node's ten ports in a local cluster, or None if local clusters don't open it."""
     allowed_by: str = ""
-    """A switch of the same section that does for this address what `insecure` does for all."""
+    """The name of a boolean setting in the same section that acts like `insecure`, but only for this address."""
 
 
 @dataclass(frozen=True)
@@ -61,18 +61,18 @@ class Setting:
 
     help: str
     parse: Callable[[str, object], object]
-    """Takes the full name and what the user gave; returns the value, or raises ConfigError."""
+    """Takes the setting's full name and the user's input; returns the value, or raises ConfigError."""
     metavar: str = "TEXT"
     table: str = ""
-    """One of TABLES, or empty."""
+    """The TOML table that contains the setting (one of `TABLES`). It is empty for a top-level setting."""
     listening: Listening | None = None
     """Set if the node listens at this address."""
     descriptors: bool = False
-    """Whether it limits something that takes a file descriptor each."""
+    """Whether each item that this limit counts, such as a connection, needs a file descriptor."""
     internal: bool = False
-    """Whether only tests and tuning need it. The manual lists these apart."""
+    """Whether the setting is only meant for tests and tuning. The manual lists such settings separately."""
     capped_by: tuple[str, ...] = ()
-    """The settings above whose values this one has no effect."""
+    """The names of the settings that cap this setting. Raising it above any of their values has no effect."""
     name: str = ""
     default: object = None
 
@@ -83,7 +83,7 @@ class Setting:
 
     @property
     def flag(self) -> str:
-        """The option of `coordinator serve`; empty: there is none."""
+        """The option of `coordinator serve`, or an empty string if the setting has no flag."""
         return "" if self.table else f"--{self.name.replace('_', '-')}"
 
     @property
@@ -110,7 +110,7 @@ def declared(section: type[Section]) -> Iterator[Setting]:
 
 
 def addresses(section: Section) -> Iterator[tuple[str, str, Listening]]:
-    """Yields name, value and declaration of each address of a section that is set."""
+    """Yields the name, value and declaration of each non-empty listening address in a section."""
     for setting in declared(type(section)):
         if setting.listening is not None and (value := getattr(section, setting.name)):
             yield setting.name, value, setting.listening
@@ -122,27 +122,27 @@ def is_served(section: Section) -> bool:
 
 
 def declare(default: ValueT, setting: Setting, *, secret: bool = False) -> ValueT:
-    """Declares a setting with a parser of its own. `secret`: `repr` leaves it out."""
+    """Declares a setting with a parser of its own. A `secret` setting is left out of `repr`."""
     return dataclasses.field(default=default, repr=not secret, metadata={Setting: setting})
 
 
 def text(default: str, help: str, *, metavar: str = "TEXT", secret: bool = False) -> str:
-    """Declares a text."""
+    """Declares a string setting."""
     return declare(default, Setting(help, _text, metavar), secret=secret)
 
 
 def file(help: str) -> str:
-    """Declares the path of a file, by default none."""
+    """Declares the path of a file, which is empty by default."""
     return text("", help, metavar="FILE")
 
 
 def switch(help: str) -> bool:
-    """Declares something that is off by default."""
+    """Declares a boolean setting that is off by default."""
     return declare(False, Setting(help, _boolean))
 
 
 def choice(words: tuple[str, ...], help: str, synonyms: Mapping[str, str] | None = None) -> str:
-    """Declares one of some words, in lower or upper case; by default the first."""
+    """Declares a setting whose value is one of `words`, ignoring case. The first word is the default."""
     return declare(
         words[0], Setting(help, partial(_choice, words, synonyms or {}), "|".join(words))
     )
@@ -192,7 +192,7 @@ def items(
 
 
 def remote_address(help: str) -> str:
-    """Declares a `host:port` that others connect to, by default none."""
+    """Declares a `host:port` that others connect to, which is empty by default."""
 
     def parse(name: str, value: object) -> str:
         found = _text(name, value)
@@ -245,7 +245,7 @@ def timing(
 
 
 def parse_address(name: str, address: str) -> tuple[str, int]:
-    """Returns host and port of `host:port`, IPv6 in brackets. Raises ConfigError, which names the setting."""
+    """Splits `host:port` or `[IPv6]:port` into host and port. Raises a ConfigError that names the setting."""
     try:
         return split_address(address)
     except ValueError as error:

@@ -37,7 +37,7 @@ def load(
 ) -> Settings:
     """Returns the validated settings.
 
-    `flags`: the values from the command line, by name. `sections`: those of gateways and features.
+    `flags` has the values from the command line, by name. `sections` are the sections of gateways and features.
     """
     known = all_settings(sections)
     given = dict(_from_file(file, known)) if file is not None else {}
@@ -71,7 +71,7 @@ def all_settings(sections: Sequence[type[Section]]) -> dict[str, Setting]:
 
 
 def _where_it_belongs(name: str, known: Mapping[str, Setting]) -> str:
-    """Returns the end of the message for a setting that is in the wrong table; empty: no table has it."""
+    """Returns a hint for a setting that is in the wrong table, or an empty string if no setting has that name."""
     for full_name, setting in known.items():
         if setting.name == name.rpartition(".")[2]:
             table = full_name.rpartition(".")[0]
@@ -99,7 +99,8 @@ def _from_environment(
             continue
         name, text = variable.removeprefix(ENVIRONMENT_PREFIX).lower(), value.strip()
         table, underscore, rest = name.partition("_")
-        # Many tools pass unset variables as empty ones. So these only count where the default is empty, too.
+        # Many tools pass unset variables as empty ones. So an empty variable is ignored unless the setting's default is
+        # empty too.
         if table in TABLES and underscore:
             if text:
                 yield f"{table}.{rest}", text
@@ -142,7 +143,7 @@ def _check_addresses(settings: Settings) -> None:
 
 
 def _danger(settings: Settings, name: str, listening: Listening) -> str:
-    """Returns the danger if other machines can reach an address, and the remedy; empty: there is none."""
+    """Returns why it is unsafe to expose an address and how to fix that, or an empty string if it is safe."""
     if listening.tls:
         if not settings.tls_cert_file:
             return (
@@ -167,5 +168,5 @@ def _danger(settings: Settings, name: str, listening: Listening) -> str:
             return "with peer_tls_optional members need no certificate; leave it out"
         return ""
     if name == "http_address" and settings.tls_cert_file and not settings.tls_optional:
-        return ""  # It serves only metrics and health.
+        return ""  # With mandatory TLS, this address serves only metrics and health.
     return "connections are not encrypted; leave it out"
