@@ -15,24 +15,24 @@ from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
 from coordinator_common.diagnosis.facts import Certificate
 
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
-"""Bounds from an eighth of a millisecond to 8 seconds: those of etcd's histograms, and three below."""
+"""Bucket bounds from an eighth of a millisecond to 8 seconds. They are etcd's bounds, plus three lower ones."""
 LONG_S = tuple(0.01 * 2**step for step in range(15))
-"""Bounds from 10 milliseconds to almost 3 minutes."""
+"""Bucket bounds from 10 milliseconds to almost 3 minutes."""
 
 
 class Histogram:
-    """Counts durations by their length. Only one thread may add to it; others may read it."""
+    """A histogram of durations. Only one thread may add to it; other threads may read it."""
 
     __slots__ = ("bounds", "counts", "sum_s")
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = tuple(bounds)
-        """The longest duration of each class but the last, ascending."""
+        """The inclusive upper bounds of the buckets, ascending. The last bucket has no bound."""
         self.counts = [0] * (len(self.bounds) + 1)
         self.sum_s = 0.0
 
     def observe(self, duration_s: float, times: int = 1) -> None:
-        """Counts something that took this long, or several at once."""
+        """Records `times` events that each took `duration_s`."""
         self.counts[bisect_left(self.bounds, duration_s)] += times
         self.sum_s += duration_s * times
 
@@ -42,7 +42,7 @@ class Histogram:
         return sum(self.counts)
 
     def count_above(self, duration_s: float) -> int:
-        """Returns how many durations were in a higher class than this one."""
+        """Returns how many durations are in higher buckets than the bucket of `duration_s`."""
         return sum(self.counts[bisect_left(self.bounds, duration_s) + 1 :])
 
 
@@ -52,9 +52,9 @@ class BackupStatus:
 
     interval_s: float
     newest_s: float = 0.0
-    """When the newest backup in the folder was taken; 0: there is none."""
+    """When the newest backup in the folder was taken, or 0 if there is no backup."""
     error: str = ""
-    """Why the last attempt failed, and what to do; empty: it did not."""
+    """Why the last attempt failed, and what to do. It is empty if that attempt did not fail."""
 
 
 @dataclass(frozen=True)
@@ -87,14 +87,14 @@ class PostponedSessions:
     cause: str
     """One of `POSTPONEMENT_CAUSES`."""
     member: int
-    """The one that is overloaded or silent; 0 for other causes."""
+    """The id of the member that is overloaded or silent, or 0 for other causes."""
     sessions: int
     delay_s: float
-    """The longest one so far; 0: not known."""
+    """The longest postponement so far, or 0 if it is not known."""
 
 
 class DiskLatency(Histogram):
-    """The one measure of the disk: how long the syncs of the journal take, and probes while there are none."""
+    """The disk's latency, measured by the journal's syncs, or by probes while the journal is idle."""
 
     __slots__ = ("_latest", "_slow_in_a_row", "last_s")
 
@@ -111,7 +111,7 @@ class DiskLatency(Histogram):
         self.probed(duration_s)
 
     def probed(self, duration_s: float) -> None:
-        """Takes a duration that counts for `slow`, but not for the metrics."""
+        """Records a duration that counts for `slow`, but not for the metrics."""
         self.last_s = duration_s
         self._slow_in_a_row = self._slow_in_a_row + 1 if duration_s > DISK_SLOW_S else 0
 
@@ -121,38 +121,38 @@ class DiskLatency(Histogram):
 
     @property
     def recent_p90_s(self) -> float:
-        """The 90th percentile of the latest durations; 0 while they are too few to say."""
+        """The 90th percentile of the latest durations, or 0 while there are fewer than ten."""
         latest = sorted(self._latest.copy())
         return latest[len(latest) * 9 // 10 - 1] if len(latest) >= 10 else 0.0
 
 
 def _counters(*labels: str) -> Counter[str]:
-    """Returns counters that begin at 0: Prometheus would miss the first increase of one that only appears with it."""
+    """Returns counters that begin at 0. Prometheus misses a counter's first increase unless it has seen the 0."""
     return Counter(dict.fromkeys(labels, 0))
 
 
 class Measures:
-    """The figures of one node, since it started."""
+    """The measurements of one node, since it started."""
 
     def __init__(self) -> None:
         self.journal_sync = DiskLatency()
-        """Writing changes of the journal to disk, with their fsync."""
+        """The time to write changes of the journal to disk, including the fsync."""
         self.snapshot_write = Histogram(LONG_S)
         self.snapshots_received = 0
-        """Snapshots of a leader that replaced the state, as this member was too far behind."""
+        """How often a leader's snapshot replaced the state because this member was too far behind."""
         self.proposal = Histogram(SHORT_S)
-        """From a proposal of this member until it is applied here."""
+        """The time from when this member proposes a write until it has applied the write."""
         self.proposals_failed = _counters(
             "NO_LEADER", "OUTCOME_UNKNOWN", "SPACE_QUOTA", "TOO_MANY_PROPOSALS"
         )
         """Proposals that were refused, lost or not answered in time, by the reason of the error."""
         self.entry_sizes = (0, 0, 0)
-        """The last, the smallest and the largest entry that this member has proposed as leader, in bytes; 0: none."""
+        """The sizes in bytes of the last, smallest and largest entry proposed as leader, or zeros before the first."""
         self.read = Histogram(SHORT_S)
         """How long linearizable reads wait until this member may answer them."""
         self.reads_failed = _counters("NO_LEADER")
         self.watches_behind = 0
-        """Watches that read history now, because they began in the past or fell behind."""
+        """The number of watches that are reading history, because they began in the past or fell behind."""
         self.watches_overflowed = 0
         """How often a watch fell so far behind that it has to read history."""
         self.sessions_opened = 0
@@ -168,25 +168,25 @@ class Measures:
         self.messages_delivered = 0
         """How often a message was delivered to a subscriber of this member."""
         self.messages_dropped = 0
-        """Messages that another member missed, as it was too slow."""
+        """Messages that another member missed, because that member was too slow."""
         self.subscribers_cut_off = 0
-        """Subscribers of channels that read too slowly."""
+        """Subscribers of channels that were cut off because they read too slowly."""
         self.loop_stalls = 0
         self.loop_delay = Histogram(SHORT_S)
-        """How late the event loop runs a timer: everything that this node does waits for so long."""
+        """How late the event loop runs a timer. All other work of this node is delayed by as much."""
         self.certificates: Callable[[], Sequence[Certificate]] = tuple
-        """Returns the files of certificates in use; none without TLS."""
+        """Returns a description of each certificate file in use. There are none without TLS."""
         self.revocations_revision: Callable[[], int] = int
-        """Returns the revision up to which revoked certificates are refused."""
+        """Returns the revision up to which this node enforces all certificate revocations."""
         self.listens_elsewhere: Callable[[], str] = str
-        """Returns where this node listens for members, if its stored address does not lead there."""
+        """Returns this node's `peer_address` if the address that the cluster has stored does not lead there."""
         self.memory_limit_bytes: Callable[[], int] = int
         """Returns the memory limit of this node's container or systemd unit, or 0 if no limit is known."""
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
-        """Returns those that are close to their limits."""
+        """Returns the key ranges that etcd clients read or delete in one call and that are close to a size limit."""
         self.skipped_keys: Callable[[], Sequence[SkippedKey]] = tuple
-        """Returns the first few."""
+        """Returns the first few keys of service registries that the catalog ignores."""
         self.settings: dict[str, str] = {}
-        """Those that must be the same on all members."""
+        """The values of the settings that must be the same on all members."""
         self.backups: BackupStatus | None = None
-        """None: this node takes no backups."""
+        """The status of the scheduled backups, or None if this node takes no backups."""

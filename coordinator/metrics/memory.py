@@ -47,7 +47,8 @@ def _limited_groups(root: Path) -> Iterator[_Group]:
             read = _read_version_1
         else:
             continue
-        # A container may have its own group mounted as the root of the hierarchy. Only the last ancestor exists then.
+        # A container may have its own group mounted as the root of the hierarchy. In that case, only the topmost of
+        # these folders exists.
         own = Path(path.lstrip("/"))
         for folder in (own, *own.parents):
             # Without a limit, version 2 has no file, or one that says "max".
