@@ -17,7 +17,7 @@ AGREED = frozenset(
 
 
 def agreed_settings(settings: Settings) -> dict[str, str]:
-    """Returns their values by their full names, without those of protocols that this node does not serve."""
+    """Returns the values of the `AGREED` settings by full name, except for protocols that this node doesn't serve."""
     found = {}
     for section in settings.sections:
         for each in declared(type(section)):

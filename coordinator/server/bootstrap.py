@@ -27,7 +27,7 @@ from coordinator_client.pb import cluster_pb2
 from coordinator_common.grpc_channel import open_channel
 from coordinator_common.mixed_clusters import mixed_clusters
 
-# Only a node that joins needs grpcio, which takes 9 MiB. So the functions for that import it.
+# Only a node that joins needs grpcio, which takes 9 MiB. So the functions for joining import it themselves.
 if TYPE_CHECKING:
     from coordinator_common.tls import Secured
 
@@ -35,7 +35,7 @@ ASK_TIMEOUT_S = 5.0
 STATUS_TIMEOUT_S = 2.0
 PAUSE_S = 0.3
 _REFUSALS = ("FAILED_PRECONDITION", "INVALID_ARGUMENT", "UNAUTHENTICATED")
-"""Trying again would not help."""
+"""The gRPC statuses with which a cluster refuses a join permanently, so that a retry would not help."""
 
 log = structlog.get_logger()
 
@@ -49,7 +49,7 @@ class InitialCluster:
     peers: tuple[Peer, ...]
     """All members, including this one."""
     founded: bool = field(default=False, compare=False)
-    """Whether this is one of the first members, and its data folder records that or is still empty."""
+    """Whether this node is a founding member. A data folder that was used before must have a record of that."""
 
     @property
     def this(self) -> Peer:
@@ -62,7 +62,7 @@ class InitialCluster:
 
 
 def member_id(token: str, name: str) -> int:
-    """Returns the id of one of the first members. All members compute the same; it is never 0."""
+    """Returns the id of a founding member. All members compute the same id, which is never 0."""
     digest = hashlib.sha256(f"member\0{token}\0{name}".encode()).digest()
     return int.from_bytes(digest[:8], "big") >> 1 or 1
 
@@ -98,8 +98,8 @@ async def await_own_names(settings: Settings) -> None:
 async def find_initial_cluster(settings: Settings) -> InitialCluster:
     """Returns the initial cluster of this member.
 
-    Raises ConfigError if the configuration doesn't allow to start, or the data folder belongs to another member, and
-    DamageError.
+    Raises ConfigError if the configuration is unusable or the data folder belongs to another member. Raises DamageError
+    if the folder is damaged.
     """
     identity = read_identity(Path(settings.data_dir))
     if identity is not None:
@@ -159,7 +159,7 @@ def warn_if_stale(settings: Settings, members: Iterable[Peer]) -> None:
 
 
 async def join(settings: Settings) -> InitialCluster:
-    """Asks the members of a running cluster, to which this node was added. Raises ConfigError."""
+    """Joins a running cluster to which this node was added, and returns its description. Raises ConfigError."""
     if not settings.join and set(settings.join_addresses) == {settings.client_address}:
         raise ConfigError(
             "rejoin: the other members in cluster run on this host, so their client ports are not known; name their "
@@ -198,7 +198,7 @@ async def join(settings: Settings) -> InitialCluster:
 
 
 def _authorities(settings: Settings) -> str:
-    """Returns the file by which a joining node verifies the members; empty: it trusts the public authorities."""
+    """Returns the CA file with which a joining node verifies the members, or "" to trust the public CAs."""
     return settings.tls_join_ca_file or settings.tls_client_ca_file or settings.peer_tls_ca_file
 
 
@@ -240,7 +240,7 @@ async def _check_one_cluster(addresses: tuple[str, ...], encrypted: Secured | No
 async def _ask(
     address: str, settings: Settings, encrypted: Secured | None
 ) -> cluster_pb2.JoinResponse | str:
-    """Asks one member; returns a message if it can't answer now.
+    """Sends the join request to one member. Returns its reply, or an error message if it can't answer now.
 
     Raises ConfigError if the cluster refuses this node.
     """

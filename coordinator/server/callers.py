@@ -17,8 +17,11 @@ from coordinator.errors import RequestError
 from coordinator.net.rpc import Call
 
 CATCH_UP_S = 1.0
-"""How long a login waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
-log in without a majority. If the password turns out to be outdated, they are cut off."""
+"""How long a login waits for this member to catch up with changes to the accounts.
+
+After that, the login uses the accounts that this member knows, so that clients can log in without a majority. If the
+password turns out to be outdated, the client is disconnected.
+"""
 
 ExtraInfo = Callable[[str], Any]
 """`get_extra_info` of a transport or a request."""
@@ -46,7 +49,7 @@ class Client:
         user: Callable[[], str] | None = None,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`user`: see `Site.caller_of`. `changed`: called after a login or logout."""
+        """`Site.caller_of` describes `user`. `changed` is called after a login or logout."""
         self._access = access
         self._extra_info = extra_info
         self._token = token
@@ -55,7 +58,7 @@ class Client:
         address = extra_info("peername")
         self.peer, self.port = address[:2] if isinstance(address, tuple) else ("", 0)
         self._node: UserNode | None = None
-        """None: the client is not identified yet, or is refused."""
+        """The node as the client's user sees it, or None if the client is not identified yet or was refused."""
         self._claimed = False
         """Whether the client has sent a password while none was needed."""
         self.known = False
@@ -63,7 +66,7 @@ class Client:
         """Whether the client of an HTTP request has asked for stale data."""
         self._opened = Opened()
         self._opened_as = ""
-        """The last user that the client had."""
+        """The name of the last user as whom the client was identified."""
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -75,7 +78,7 @@ class Client:
 
     @property
     def identified(self) -> bool:
-        """Whether the client has got a node."""
+        """Whether the client has been identified and was not refused."""
         return self._node is not None
 
     @property
@@ -87,14 +90,14 @@ class Client:
         return self._access.catalog_of(self.node)
 
     def user_of(self, call: Call) -> str:
-        """Returns the name of the client's user; empty: it has none. Raises RequestError."""
+        """Returns the name of the client's user, or an empty string if it has no user. Raises RequestError."""
         return self._access.identify(call) if self._user is None else self._user()
 
     def check(self) -> None:
         self.user_of(self)
 
     def token_left_user(self) -> bool:
-        """Returns whether the client's token has got another user since it was identified, or its user is deleted."""
+        """Returns whether the token moved to another user, or its user was deleted, since the client was identified."""
         node = self._node
         if node is None or not (self._token and node.user and node.state.accounts.enabled):
             return False
@@ -103,12 +106,13 @@ class Client:
         return accounts.user(node.user) is None if found is None else found[0] != node.user
 
     def identify(self) -> UserNode:
-        """Finds out who the client is now. Raises RequestError if it is refused, or has lost its user."""
+        """Determines the client's current user. Raises RequestError if the client is refused or its user is gone."""
         was_known, self.known, self._node = self.known, False, None
         node = self._access.node_of(self.user_of(self), self._opened)
         known = node.rights.root or node.state.accounts.user(node.user) is not None
         if not known and (self._claimed or (was_known and node.user)):
-            # Its password or certificate was never checked against this user; it will be when the client connects.
+            # The client's password or certificate was never checked against the current accounts. That happens when the
+            # client reconnects.
             raise login_required()
         self.known, self._node = known, node
         self._opened_as = node.user or self._opened_as
@@ -120,7 +124,7 @@ class Client:
             self._use(await self._access.logins.login(user, password, lasting=True))
 
     async def _prepare_login(self) -> bool:
-        """Returns whether a login is needed, and if so, waits for changes of the accounts."""
+        """Returns whether a login is needed, and if so, first waits until the accounts are up to date."""
         node = self.node
         if not node.state.accounts.enabled:
             self._claimed = True
@@ -132,7 +136,7 @@ class Client:
         return True
 
     async def resume(self, user: str, password: str) -> None:
-        """Like `log_in`, for clients that send their password with each request: only the first one is a login."""
+        """Like `log_in`, but reuses the last login's token, for clients that send a password with each request."""
         if token := self._access.logins.last_token(user, password):
             self._use(token)
         else:

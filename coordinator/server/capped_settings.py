@@ -11,7 +11,7 @@ log = structlog.get_logger()
 
 
 def report_capped(settings: Settings) -> None:
-    """Logs each setting that is above one of its `capped_by`."""
+    """Logs a warning for each setting whose value exceeds a setting that its `capped_by` names."""
     found = {
         setting.name: (setting, getattr(section, setting.name))
         for section in filter(is_served, settings.sections)

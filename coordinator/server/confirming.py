@@ -11,7 +11,7 @@ from coordinator.errors import RequestError
 
 
 class Confirming(asyncio.Protocol):
-    """Holds what a client has sent until this member has applied all that was committed when it arrived.
+    """Holds back a client's bytes until this member has applied everything that was committed when they arrived.
 
     So the state is current for each request in those bytes. If no majority confirms that, the connection ends.
     """
@@ -21,9 +21,9 @@ class Confirming(asyncio.Protocol):
         self._node = node
         self._transport: asyncio.Transport
         self._held: deque[asyncio.Future[bytes]] = deque()
-        """Empty bytes stand for the end of the stream."""
+        """The chunks that are held back. An empty chunk stands for the end of the stream."""
         self._writable = True
-        """Nothing is passed on while the client does not read its replies."""
+        """Whether the client reads its replies. While it does not, no input is passed on to the gateway."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)

@@ -34,7 +34,7 @@ async def turn_authentication_on(node: UserNode) -> NoReturn:
 
 
 async def promote_itself(node: UserNode) -> NoReturn:
-    """Makes this member a voter. The leader refuses that until it has caught up."""
+    """Makes this member a voter. The leader refuses the promotion until this member has caught up."""
 
     async def attempt(deadline: float) -> None:
         await node.change_members(Promote(node.member.id), force=False, deadline=deadline)
@@ -50,6 +50,6 @@ async def _until(
         with contextlib.suppress(RequestError):
             await attempt(node.timing.deadline())
         await asyncio.sleep(PAUSE_S)
-    # A task that returns would be started again.
+    # Wait forever, because the supervisor would restart a task that returns.
     while True:
         await loop.create_future()

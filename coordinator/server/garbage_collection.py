@@ -18,19 +18,25 @@ import gc
 import math
 
 KEYS_MIN = 50_000
-"""With a smaller state, collections take too little time to matter."""
+"""The minimum number of keys of a large state. With fewer keys, collections take too little time to matter."""
 NEW_WATCHES_MIN = 500
 """The number of new watches after which objects are frozen again."""
 SURVIVORS_MIN = 20_000
-"""The same for objects of any kind. Collecting this many takes about 15 ms."""
+"""The number of surviving objects of any kind that triggers a freeze. Collecting this many takes about 15 ms."""
 SURVIVORS_PER_KEY_MAX = 5
-"""The limit for all objects that are frozen for this reason."""
+"""The maximum total number of objects, per key of the state, that are frozen because of `SURVIVORS_MIN`."""
 GROWTH_MAX = 1.25
-"""Frozen objects may grow by this factor before they are collected. Counting them is much quicker."""
+"""The factor by which the number of frozen objects may grow before they are unfrozen and collected.
+
+Counting the objects is much quicker than collecting them.
+"""
 RETURN_S = 60.0
-"""Collecting all objects can take seconds, so it waits for this long after the watches have ended: they may return."""
+"""How long a collection of all objects is delayed after most watches have ended.
+
+Such a collection can take seconds, and the watches' clients may reconnect.
+"""
 OBJECTS_PER_WATCH = 100
-"""More than an open watch needs, with a stream of its own."""
+"""An upper bound for the number of objects of an open watch that has its own stream."""
 
 
 class GcFreezer:
@@ -41,13 +47,13 @@ class GcFreezer:
         self._watches = 0
         """The number of watches when objects were last frozen."""
         self._survivors = 0
-        """The objects that were frozen because there were many."""
+        """The number of objects that `_freeze_survivors` has frozen."""
         self._collections = 0
-        """Those of the middle generation, when survivors were last counted."""
+        """How many collections of the middle generation had run when the survivors were last counted."""
         self._live = 0
-        """The number of objects after the last collection of all; 0: one is due."""
+        """The number of objects after the last collection of all objects, or 0 if such a collection is due."""
         self._count_at = math.inf
-        """When the frozen objects are counted, as most watches have ended."""
+        """When to count the frozen objects. This time is set once most watches have ended."""
 
     def update(self, keys: int, watches: int = 0, now: float = 0.0) -> bool:
         """Freezes objects if the number of keys or watches has changed enough; returns whether it did."""

@@ -38,7 +38,7 @@ HTTP_ADDRESS = "http_address"
 
 @dataclass
 class _Closing:
-    """A port whose connections end on a stale member."""
+    """A port whose connections are closed when this member becomes stale."""
 
     port: TcpPort
     last_state: bool
@@ -60,7 +60,7 @@ class NodeHost:
         workers: Workers,
         encryption: Encryption | None = None,
     ) -> None:
-        """Sets up those of the gateways that are turned on. `encryption`: the TLS settings for clients."""
+        """Sets up the enabled gateways. `encryption` has the TLS settings for clients."""
         self.settings = settings
         self.node = access.node_of("")
         self.encrypted_only = encryption is not None and encryption.required
@@ -89,7 +89,7 @@ class NodeHost:
                 settings.limits.http_connections_max, "http_connections_max"
             )
         }
-        """By the names of their addresses."""
+        """The HTTP servers, by the names of their address settings."""
         self._collectors: list[Collector] = []
         self._shared: dict[object, Any] = {}
         self._revocation_check: asyncio.Task[None] | None = None
@@ -97,7 +97,7 @@ class NodeHost:
         self._closing: list[_Closing] = []
         self.node.freshness.on_change(self._freshness_changed)
         if settings.http_address:
-            # It has no encryption, so with TLS it only serves metrics and probes.
+            # `http_address` is never encrypted, so if clients must use TLS, it only serves metrics and probes.
             endpoint = self._http[HTTP_ADDRESS].endpoint("HTTP", settings.http_address)
             self._add_tcp(HTTP_ADDRESS, endpoint, tls=False)
         for gateway in gateways:
@@ -208,14 +208,14 @@ class NodeHost:
     def collect(self) -> Iterator[Metric]:
         yield GaugeMetricFamily(
             "coordinator_http_connections",
-            "Connections of HTTP/1 clients.",
+            "Number of open connections of HTTP/1 clients.",
             value=self.listener.connection_count,
         )
         for name, _ in self.addresses():
             port = self._tcp.get(f"{name}_address")
             yield GaugeMetricFamily(
                 f"coordinator_{name}_connections",
-                f"TCP connections to `{name}_address`.",
+                f"Number of open TCP connections to `{name}_address`.",
                 value=0 if port is None else len(port.connections),
             )
         failures = CounterMetricFamily(
@@ -241,14 +241,17 @@ class NodeHost:
         return self._declarations[name]
 
     def _address(self, name: str) -> tuple[str, bool]:
-        """Returns the value of a setting to which the `insecure` rule was applied, and whether the rule assumed TLS."""
+        """Returns the value of an address setting, and whether its server must use the TLS settings for clients.
+
+        Only settings declared with `address()` are accepted, because only they were checked against `insecure`.
+        """
         setting, value = self._declared(name)
         if setting.listening is None or not name.endswith("_address"):
             raise ValueError(f"{name} must be declared with address(), and end with _address")
         return value, setting.listening.tls
 
     def _limit(self, name: str) -> int:
-        """Returns the value of a limit for which the process has enough file descriptors."""
+        """Returns a connection limit. Only limits for which the process reserves file descriptors are accepted."""
         setting, value = self._declared(name)
         if not setting.descriptors:
             raise ValueError(f"{name} must be declared with limit(..., descriptors=True)")
@@ -263,7 +266,7 @@ class NodeHost:
 
     @property
     def connection_count(self) -> int:
-        """The number of connections to all gateways, with those of HTTP/1 at the client port."""
+        """The number of connections to all gateways, including HTTP/1 connections to the client port."""
         others = (port for name, port in self._tcp.items() if name != HTTP_ADDRESS)
         return self.listener.connection_count + sum(len(port.connections) for port in others)
 
@@ -294,7 +297,7 @@ class NodeHost:
             )
 
     def add_probes(self, not_ready: Callable[[], str]) -> None:
-        """Gives every address with HTTP /livez and /readyz. Must be called before `start`."""
+        """Adds /livez and /readyz to every HTTP server. Must be called before `start`."""
         for server in self._http.values():
             register_health(server.listener, not_ready)
 
@@ -353,7 +356,7 @@ class NodeHost:
         await self._tasks.stop()
 
     async def send_away(self) -> None:
-        """Ends lasting connections and streams, so that their clients go to other nodes. Idempotent."""
+        """Ends long-lived connections and streams, so that their clients go to other nodes. Idempotent."""
         for port in self._tcp.values():
             if port.endpoint.drain is None:
                 await port.stop(0)

@@ -73,7 +73,7 @@ def configure(level: str, form: str) -> None:
 
 
 def _drop_unwritten() -> None:
-    """Python exits with 120 if the buffer still holds lines that can't be written."""
+    """Discards buffered log lines that can't be written, because they would make Python exit with code 120."""
     try:
         sys.stderr.flush()
     except (OSError, ValueError):

@@ -12,11 +12,11 @@ from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, declared, is_served
 
 RESERVED = 256
-"""File descriptors for files, other members, listeners, and libraries."""
+"""The number of file descriptors reserved for files, other members, listeners, and libraries."""
 OPEN_MAX = 10_240
-"""What macOS allows even if it refuses more; a process starts there with 256."""
+"""The limit to try if a higher limit is refused. macOS allows this many files, but starts a process with 256."""
 CLIENT_PORT_SHARE = 0.4
-"""The share of the open files that `connections_max` keeps at least, however many gateways are on."""
+"""The minimum share of the file descriptors that goes to `connections_max`, however many gateways are on."""
 HTTP_KEPT = 1_000
 """Down to this number, `http_connections_max` is reduced before any other limit."""
 
@@ -64,7 +64,7 @@ def fit_open_files(settings: Settings) -> Settings:
 
 
 def _connection_limits(section: Section) -> dict[str, int]:
-    """Returns the limits that take file descriptors; none if the section has addresses and all of them are empty."""
+    """Returns a section's limits that need file descriptors, or no limits if its gateway listens on no address."""
     limits = (each.name for each in declared(type(section)) if each.descriptors)
     return {name: getattr(section, name) for name in limits} if is_served(section) else {}
 

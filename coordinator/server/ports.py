@@ -32,7 +32,7 @@ if sys.platform == "darwin":
 else:
     _KEEP_IDLE = socket.TCP_KEEPIDLE
 KEEPALIVE = ((_KEEP_IDLE, 60), (socket.TCP_KEEPINTVL, 10), (socket.TCP_KEEPCNT, 3))
-"""A client whose machine has disappeared is noticed after 90 seconds."""
+"""The TCP keepalive options, which detect after 90 seconds that a client's machine has disappeared."""
 
 
 def _bind(purpose: str, address: str, kind: socket.SocketKind) -> list[socket.socket]:
@@ -45,7 +45,7 @@ def _bind(purpose: str, address: str, kind: socket.SocketKind) -> list[socket.so
 
 
 class UdpPort:
-    """An address for datagrams."""
+    """The UDP sockets of one gateway address."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class UdpPort:
         closed: Callable[[], bool],
         refusal: Callable[[bytes], bytes | None],
     ) -> None:
-        """While `closed` returns True, datagrams only get the result of `refusal`."""
+        """While `closed` returns True, datagrams are not served, but answered with the result of `refusal`."""
         self._purpose = purpose
         self._address = address
         self._make: Callable[[], _Datagrams] = lambda: _Datagrams(make(), closed, refusal)
@@ -78,7 +78,7 @@ class UdpPort:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """Stands between a socket and the protocol of a gateway."""
+    """Passes datagrams from a socket to a gateway's protocol, or refuses them while the port is closed."""
 
     def __init__(
         self,
@@ -110,25 +110,25 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 @dataclass(frozen=True)
 class TcpEndpoint:
-    """What a gateway has registered; see `Host.tcp`."""
+    """A TCP server that a gateway has registered; see `Host.tcp`."""
 
     purpose: str
     address: str
     accept: Callable[[Caller], asyncio.Protocol]
     connections_max: int
     setting: str
-    """The name of that limit."""
+    """The name of the setting from which `connections_max` comes."""
     refusal: bytes
     log_in: bool
     drain: Callable[[float], Awaitable[None]] | None
     spare: Callable[[], int] = int
-    """Returns for how many connections beyond the limit `accept` would close others; see `Connections.spare`."""
+    """Returns how many connections `accept` can take beyond the limit by closing others; see `Connections.spare`."""
     closed: Callable[[], bool] | None = None
-    """Returns whether the member is too stale for new connections. None: each request is checked instead."""
+    """Returns whether the member is too stale for new connections. If None, each request is checked instead."""
 
 
 class TcpPort:
-    """An address for connections."""
+    """The listening TCP sockets of one gateway address, and their connections."""
 
     def __init__(
         self,
@@ -137,15 +137,15 @@ class TcpPort:
         encryption: Encryption | None,
         greeting_s: float,
     ) -> None:
-        """`greeting_s`: how long a client may take for the TLS handshake, and then to log in."""
+        """`greeting_s` is how long a client may take for the TLS handshake, and then to log in."""
         self.endpoint = endpoint
         self.access = access
         self.encryption = encryption
         self.greeting_s = greeting_s
         self.connections: dict[_Connection, None] = {}
-        """The open ones, including those in their handshake."""
+        """The open connections, including those that are still in the TLS handshake."""
         self.users = Connections(access.shares, endpoint.connections_max, endpoint.setting)
-        """The established ones by their users, if clients log in with their connection."""
+        """Counts the established connections per user, if clients log in once per connection."""
         self.stopped = False
         self._sockets: list[socket.socket] = []
         self._acceptors: list[Acceptor] = []
@@ -161,7 +161,7 @@ class TcpPort:
             self._rechecks = Rechecks(_Connection.identify_again)
         while self._sockets:
             bound = self._sockets.pop()
-            # Accepted connections inherit this.
+            # Accepted connections inherit these options.
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in KEEPALIVE:
                 bound.setsockopt(socket.IPPROTO_TCP, option, value)
@@ -183,7 +183,7 @@ class TcpPort:
         return _Connection(self)
 
     def transports(self) -> list[asyncio.Transport]:
-        """Returns those of the established connections."""
+        """Returns the transports of the established connections."""
         return [each.transport for each in self.connections if each.transport is not None]
 
     def credentials_changed(self, users: Container[str]) -> None:
@@ -210,9 +210,9 @@ class TcpPort:
 
 
 class _Connection(asyncio.Protocol):
-    """Stands between a transport and the protocol of a gateway.
+    """Identifies the client of a connection, and passes the transport's events on to a gateway's protocol.
 
-    It sets `CLIENT` in each callback, so that the audit log has the client's address in all work that follows from it.
+    Each callback sets `CLIENT`, so that the audit log has the client's address for all work that the callback starts.
     """
 
     def __init__(self, port: TcpPort) -> None:
@@ -238,7 +238,7 @@ class _Connection(asyncio.Protocol):
         return True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's transports.
         self.transport = transport = cast("asyncio.Transport", transport)
         port = self._port
         if port.stopped or (port.endpoint.closed is not None and port.endpoint.closed()):
@@ -267,7 +267,7 @@ class _Connection(asyncio.Protocol):
         transport.close()
 
     def _count_for_user(self) -> None:
-        """Refuses the connection of a user who holds its share, like one beyond the limit."""
+        """Counts the connection for its user, and refuses it if that user's share of the connections is used up."""
         client, transport = self._client, self.transport
         if client is not None and client.known and transport and not transport.is_closing():
             try:
@@ -297,7 +297,7 @@ class _Connection(asyncio.Protocol):
             self._await_login()
 
     def _await_login(self) -> None:
-        """Limits the time for which a client may be unknown: anonymous clients must not use up the connections."""
+        """Starts or cancels the login timeout, which keeps anonymous clients from using up the connections."""
         self._count_for_user()
         if self._client is None or self._client.known or not self._port.endpoint.log_in:
             if self._login_timer is not None:
@@ -342,4 +342,4 @@ class _Connection(asyncio.Protocol):
 
 
 _UNSERVED = asyncio.Protocol()
-"""Ignores everything."""
+"""A protocol that ignores all events, for connections that no gateway serves."""

@@ -9,16 +9,16 @@ import socket
 READY = b"READY=1"
 STOPPING = b"STOPPING=1"
 MORE_TIME = b"EXTEND_TIMEOUT_USEC=60000000"
-"""Keeps systemd from ending the start within the next minute."""
+"""The message that extends systemd's startup timeout until a minute from now."""
 
 
 def status(text: str) -> bytes:
-    """Returns the state that sets the line in `systemctl status`."""
+    """Returns the message that sets the status line in `systemctl status`."""
     return b"STATUS=" + text.encode()
 
 
 def notify(state: bytes) -> None:
-    """Does nothing unless a service manager has asked for it."""
+    """Sends a message to the service manager. Does nothing unless `NOTIFY_SOCKET` is set."""
     path = os.environ.get("NOTIFY_SOCKET", "")
     if path.startswith(("/", "@")):
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to:

@@ -35,24 +35,24 @@ log = structlog.get_logger()
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What `coordinator regain-root` asks for."""
+    """The request that `coordinator regain-root` writes to the data folder."""
 
     id: str
     user: str
     password_hash: str
     expires_s: float
-    """In seconds since 1970. So a request that a killed command left behind has no effect later."""
+    """The expiry time in seconds since 1970. It keeps a request left by a killed command from taking effect later."""
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """What became of a request."""
+    """The outcome of a request."""
 
     id: str
     error: str = ""
 
 
 def take(file: Path) -> bytes | None:
-    """Deletes a file, and returns its content; None: there is none that root or the folder's owner wrote."""
+    """Deletes a file and returns its content, or None unless it exists and belongs to root or the folder's owner."""
     try:
         with open(os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as opened:
             owner, content = os.fstat(opened.fileno()).st_uid, opened.read(SIZE_BYTES_MAX)
@@ -63,7 +63,7 @@ def take(file: Path) -> bytes | None:
 
 
 async def answer_requests(node: UserNode, data_dir: Path, record: Record) -> NoReturn:
-    """Looks for requests while authentication is on. `node` may do everything."""
+    """Polls for requests and executes them, while authentication is on. `node` must have all permissions."""
     changed = asyncio.Event()
     node.on_accounts_change(lambda _: changed.set())
     while True:
@@ -96,7 +96,7 @@ async def answer_requests(node: UserNode, data_dir: Path, record: Record) -> NoR
 
 
 async def _regain(node: UserNode, request: Request) -> None:
-    """Raises RequestError."""
+    """Creates the user or changes its password, and grants it the role root. Raises RequestError."""
     name, deadline = request.user, node.timing.deadline()
     if time.time() > request.expires_s:
         raise RequestError(Status.DEADLINE_EXCEEDED, "EXPIRED", "the request has expired")

@@ -29,12 +29,12 @@ log = structlog.get_logger()
 
 
 class RevocationKeeper:
-    """Its two tasks run for as long as the node does."""
+    """Enforces and preserves revocations. Its tasks `follow` and `keep` run for as long as the node does."""
 
     def __init__(self, node: Node, data_dir: Path, revoked: RevokedByCluster) -> None:
-        """`node` may read and write all keys. Raises ConfigError."""
+        """`node` must be allowed to read and write all keys. Raises ConfigError."""
         self.revision = 0
-        """Everything that was revoked up to this revision is refused, and remembered on disk."""
+        """Every certificate that was revoked up to this revision is refused, and remembered on disk."""
         self._node = node
         self._data_dir = data_dir
         self._revoked = revoked
@@ -46,7 +46,7 @@ class RevocationKeeper:
         revoked.update(self._remembered)
 
     async def follow(self) -> NoReturn:
-        """Refuses certificates as soon as their keys are applied, whatever the disk and the leader do."""
+        """Refuses certificates as soon as their revocations are applied, without waiting for disk or leader."""
         with follow_prefix(self._node, with_prefix(ROOT)) as follower:
             while True:
                 await follower.changed()
@@ -78,7 +78,7 @@ class RevocationKeeper:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            # Neither depends on the other: the disk may be full, or the leader gone.
+            # Try both steps even if one fails: the disk may be full, or the leader may be gone.
             if not all([await self._save(), await self._write_missing()]):
                 await asyncio.sleep(RETRY_S)
                 self._changed.set()
@@ -98,7 +98,7 @@ class RevocationKeeper:
         node = self._node
         try:
             if missing := sorted(self._remembered.keys() - self._stored):
-                # They may only be missing because this node has not caught up.
+                # The keys may only be missing because this node has not caught up.
                 await node.read(local=False, min_revision=0, deadline=node.timing.deadline())
             for id in missing:
                 if node.state.get(key := ROOT + id.encode()) is None:

@@ -76,7 +76,7 @@ if TYPE_CHECKING:
 
 FREEZE_CHECK_S = 0.1
 FREEZE_CHECK_RESTING_S = 1.0
-"""How often the garbage collector is told of new keys and watches."""
+"""How often `GcFreezer` gets the numbers of keys and watches, on an active node and on an idle node."""
 
 HAND_OVER_SHARE = 0.5
 """The share of `drain_ms` in which a leader that stops tries to transfer its leadership."""
@@ -86,7 +86,10 @@ ELECTIONS_AWAITED = 3
 
 POLL_S = 0.01
 POLL_WAITING_S = 0.1
-"""How often a node that starts looks whether it may serve: during that time, and afterwards."""
+"""How often a starting node checks whether it may serve clients.
+
+`POLL_S` applies until the time of `ELECTIONS_AWAITED` has passed, and `POLL_WAITING_S` applies afterwards.
+"""
 
 MORE_TIME_PERIOD_S = 10.0
 """How often a member that waits for lost entries asks systemd for more time."""
@@ -112,8 +115,8 @@ def free_bytes(folder: str) -> int:
 
 
 def flush_disk(folder: str) -> None:
-    """Has the disk of a data folder flush its cache, without writing anything. Raises OSError."""
-    # A file that never changes, as the error of a sync must not be taken from those that do.
+    """Makes the disk of a data folder flush its cache, without writing anything. Raises OSError."""
+    # Sync a file that never changes. Syncing any other file could consume an I/O error that its writer must see.
     with open(Path(folder) / IDENTITY, "rb") as file:
         os.fsync(file.fileno())
 
@@ -121,9 +124,9 @@ def flush_disk(folder: str) -> None:
 def encryption_of(
     settings: Settings, host: str = "", revoked: RevokedByCluster | None = None
 ) -> Encryption | None:
-    """Returns the TLS settings for clients; None: no encryption. Raises ConfigError if a file can't be used.
+    """Returns the TLS settings for clients, or None if TLS is off. Raises ConfigError if a file can't be used.
 
-    `host`: what the certificate should name.
+    `host` is the host name that the certificate should contain.
     """
     if not settings.tls_cert_file:
         return None
@@ -139,7 +142,7 @@ def encryption_of(
 
 
 def peer_tls_of(settings: Settings, revoked: RevokedByCluster | None = None) -> PeerTls | None:
-    """Returns the encryption of the connections with other members; None: they have none.
+    """Returns the TLS settings for connections between members, or None if those connections don't use TLS.
 
     Raises ConfigError if a file can't be used.
     """
@@ -156,7 +159,7 @@ def peer_tls_of(settings: Settings, revoked: RevokedByCluster | None = None) -> 
 
 
 def certificates_of(clients: Encryption | None, peers: PeerTls | None) -> list[Certificate]:
-    """Describes the files that are in use."""
+    """Describes the certificate files that are in use."""
     return [
         Certificate(setting=name, **vars(each))
         for tls, names in (
@@ -255,7 +258,7 @@ class Server:
         self._health.task("garbage collection", self._freeze_objects)
         system = self._access.node_of(SYSTEM)
         self._trust = Supervisor(self.node)
-        """Runs before any client is served."""
+        """The tasks for revocations and authentication, which start before any client is served."""
         if settings.tls_client_ca_file or peer_tls is not None:
             keeper = RevocationKeeper(system, Path(settings.data_dir), revoked)
             self._measures.revocations_revision = lambda: keeper.revision
@@ -286,7 +289,7 @@ class Server:
             settings.timing,
             encryption=self._encryption,
             http1=self._host.listener.accept,
-            # It records no denials, as each call is identified again when it is served.
+            # This `Identifier` records no denials, because each call is identified again when it is served.
             users=Users(settings.limits, self.node.shares, Identifier(self.node)),
         )
         self._host.metrics(FrontCollector(front.statistics))
@@ -295,7 +298,7 @@ class Server:
         return front
 
     def _not_ready(self) -> str:
-        """Returns why this member can't serve clients; empty: it can."""
+        """Returns why this member can't serve clients, or an empty string if it can."""
         if self._stopping:
             return "it is stopping"
         return self._host.waiting or self.node.freshness.problem
@@ -312,7 +315,7 @@ class Server:
         self._grpc.bind(self.settings.client_address)
         self._host.bind()
         await self.node.start()
-        return_freed_memory()  # The log that was read took as much as the state.
+        return_freed_memory()  # Reading the log took as much memory as the state.
         self._following = asyncio.create_task(self._follow())
         self._trust.start()
         await self._host.start()
@@ -321,7 +324,8 @@ class Server:
     async def _open(self) -> None:
         """Begins to serve clients.
 
-        A new cluster may wait long for its last member. Operators get the client port meanwhile, to find or remove it.
+        A new cluster may wait long for its last member. The client port opens meanwhile, so that operators can find or
+        remove that member.
         """
         try:
             await self._regain_entries()
@@ -329,11 +333,12 @@ class Server:
             restored = self.node.state.head.cluster_id < 0
             await self._catch_up(deadline)
             if not self.settings.hold_format and (restored or len(self._engine.members) == 1):
-                # Its data may have an older format, but it has no member of an older release to wait for.
+                # The data may have an older format. No member of an older release can delay the format's upgrade here,
+                # so wait for the upgrade.
                 await self._await(lambda: self.node.state.version < VERSION, deadline)
             await self._await(self._lacks_first_steps, deadline)
             if self._engine.failure is not None:
-                return  # It has learned from the others that it must stop, so it must not report that it is ready.
+                return  # This node has learned that it must stop, so it must not report that it is ready.
             lacking = self._lacks_first_steps()
             await (self._host.open_for_operators() if lacking else self._host.open())
             await self._grpc.start()
@@ -363,7 +368,7 @@ class Server:
         return "it has lost the end of its journal, and waits to catch up from a leader"
 
     def _lacks_first_steps(self) -> str:
-        """Returns why a new cluster does not take all kinds of writes yet; empty: it does."""
+        """Returns why a new cluster does not take all kinds of writes yet, or an empty string if it does."""
         if self.node.founding:
             others = (peer for peer in self._engine.members if peer.id != self.node.member.id)
             absent = ", ".join(peer.name for peer in others if not self._engine.connected(peer.id))
@@ -373,7 +378,7 @@ class Server:
         return ""
 
     def _tell(self, waiting: str) -> bool:
-        """Tells probes, systemd and the log what this node waits for. Returns whether there is anything."""
+        """Tells probes, systemd and the log what this node waits for. Returns whether it waits for anything."""
         if waiting != self._host.waiting:
             readiness.notify(readiness.status(waiting and f"Not ready: {waiting}"))
             if waiting:
@@ -382,7 +387,10 @@ class Server:
         return bool(waiting)
 
     async def _regain_entries(self) -> None:
-        """Waits until a member with a shortened journal has caught up. It answers probes, as no restart helps."""
+        """Waits until this member has caught up, if it has lost the end of its journal.
+
+        The member answers liveness probes meanwhile, because restarting it would not help.
+        """
         if not self._lacks_entries():
             return
         self._tell(self._lacks_entries())
@@ -425,8 +433,9 @@ class Server:
     async def _catch_up(self, deadline: float) -> None:
         """Waits until this node knows a leader and has caught up; for a limited time, as there may be no majority.
 
-        Requests before that would fail because there is no leader, and many clients do not retry. The only voter does
-        not wait, as it soon elects itself, unless it was restored: its election then raises the revision.
+        Requests before that would fail because there is no leader, and many clients do not retry. A cluster's only
+        voter does not wait, because it soon elects itself. After a restore it waits too, because its election then
+        raises the revision.
         """
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
         if not others and self.node.state.head.cluster_id >= 0:
@@ -473,7 +482,7 @@ class Server:
                 await asyncio.to_thread(tls.renew, force=True)
 
     async def failed(self) -> BaseException:
-        """Waits for an error because of which the node must stop, and returns it."""
+        """Waits for a fatal error of the node, and returns that error."""
         return await asyncio.shield(self._failed)
 
     async def stop(self) -> None:
@@ -549,7 +558,7 @@ def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _await_chain(awaited: object) -> Iterator[str]:
-    """Yields the position of a coroutine, and of each one that it awaits; a task only shows the first."""
+    """Yields the source location of a coroutine and of each nested await. A task's own stack has only the first."""
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         code = frame.f_code
         yield f"{code.co_filename}:{frame.f_lineno} in {code.co_qualname}"
@@ -563,7 +572,7 @@ async def serve(settings: Settings) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stopping.set)
     stopped = asyncio.create_task(stopping.wait())
-    # Files that can't be used are an error at once, and not after the other members were asked.
+    # Report unusable files now, before spending time on contacting the other members.
     encryption_of(settings)
     peer_tls_of(settings)
     if settings.audit_log_file:

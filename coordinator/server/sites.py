@@ -49,7 +49,10 @@ class HttpServer:
         *,
         encrypted_only: bool,
     ) -> None:
-        """`setting`: the name of `connections_max`. `encrypted_only`: serve no data of users without TLS."""
+        """`setting` is the name of the setting from which `connections_max` comes.
+
+        With `encrypted_only`, users' data is only served over TLS.
+        """
         self.access = access
         self.node = access.node_of("")
         self.names = tuple(name.lower() for name in settings.http_names)
@@ -63,11 +66,11 @@ class HttpServer:
             setting,
         )
         self.waiting = access.shares.pool(STREAMS, max(int(connections_max * WAITING_SHARE), 1))
-        """Responses that wait for events."""
+        """Counts and limits the responses that wait for events."""
         self._connections_max = connections_max
 
     def endpoint(self, purpose: str, address: str) -> TcpEndpoint:
-        """Returns an address of this server. Its clients log in with each request, and not with the connection."""
+        """Returns a TCP endpoint for this server. Its clients log in with each request, not once per connection."""
         return TcpEndpoint(
             purpose,
             address,
@@ -124,7 +127,10 @@ class HttpSite:
         self, method: str, path: str, handler: Route, *, repeats_writes: bool = False
     ) -> None:
         async def as_one_user(request: web.Request) -> web.StreamResponse:
-            """Serves a request again if its token has left its user: a deleted user finds only empty lists."""
+            """Runs the handler, and runs it again if the token stopped belonging to its user meanwhile.
+
+            Otherwise, the client could get the empty lists that a deleted user sees.
+            """
             reads, node = request.method == hdrs.METH_GET, self._server.node
             while True:
                 _IDENTIFIED.set(None)
@@ -186,7 +192,8 @@ class HttpSite:
             await self._scheduler.turn(client.node.user, Kind.REQUESTS)
         client.accepts_stale = stale
         if request.body_exists and not client.known:
-            # No share limits these, so a burst of logins would run in one iteration of the loop.
+            # Wait for the scheduler. Anonymous requests count against no user's share, so a burst of logins would
+            # otherwise run in one iteration of the loop.
             await TimeSlicer("").pause()
         _IDENTIFIED.set(client)
         if request.body_exists and not public:
@@ -207,14 +214,14 @@ class HttpSite:
                 await client.resume(given.login, given.password)
                 return self._counted(request, client)
         else:
-            # The token alone is accepted, too, as by etcd's API.
+            # As in etcd's API, a token without the prefix "Bearer" is accepted too.
             token = credentials.strip() if scheme.lower() == "bearer" else header
             client = Client(access, request.get_extra_info, token=token, user=user)
         client.identify()
         return self._counted(request, client)
 
     def _counted(self, request: web.Request, client: Client) -> Client:
-        """Counts the connection for the client's user. Raises RequestError beyond its share."""
+        """Counts the connection for the client's user. Raises RequestError if that user's share is used up."""
         if request.transport is not None:
             self._server.listener.connections.claim(request.transport, client.node.user)
         return client
@@ -225,7 +232,7 @@ class HttpSite:
         return request.headers.get(hdrs.AUTHORIZATION, "")
 
     def _check(self, request: web.Request, *, reads: bool) -> None:
-        """Raises RequestError for a request that its connection or its sender does not allow."""
+        """Raises RequestError if a request lacks required TLS, or if another site's page may have sent it."""
         server = self._server
         if not request.secure:
             if server.encrypted_only:
@@ -258,7 +265,7 @@ class HttpSite:
             size = request.content_length or request.client_max_size + 1
             raise too_many_bytes("the size of the body", size, request.client_max_size) from None
         await before_parsing(client.node.user, content)
-        # The client chooses how long this takes.
+        # Check the login again: it may have been revoked during a slow upload.
         client.check()
         return content
 
@@ -278,7 +285,8 @@ class HttpSite:
                 {"limit": str(server.waiting.limit), "applied": "no"},
             )
         user = caller.node.user if caller.known else ""
-        # Who accepts stale data gets it at once, as only a new response can be marked.
+        # If the client accepts stale data, end its wait as soon as this member becomes stale, because only a new
+        # response can be marked as stale.
         stale_wait = None if caller.accepts_stale else stale_wait or self._freshness.stale_wait_s
         server.waiting.take(user)
         try:
@@ -309,7 +317,7 @@ async def _small_body(request: web.Request) -> bytes:
 
 
 def _protected(response: web.StreamResponse) -> web.StreamResponse:
-    """Adds the headers that keep a browser from running a response, unless it has its own."""
+    """Adds the headers that keep a browser from executing a response's content, unless they are already set."""
     if not response.prepared:
         for name, value in HEADERS.items():
             response.headers.setdefault(name, value)

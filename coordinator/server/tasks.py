@@ -15,7 +15,7 @@ from coordinator.node.interface import Node
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
-"""The pause before a task starts again doubles between these, until the task has run for the longer one."""
+"""The bounds of the exponential backoff before a restart. It is reset once a task has run for `PAUSE_S_MAX`."""
 STOP_S = 1.0
 """How long a cancelled task may take to end."""
 
@@ -70,7 +70,7 @@ class Supervisor:
             task.running.set_name(task.name)
 
     async def stop(self) -> None:
-        """Cancels the tasks and calls the callbacks, the last one first. Idempotent."""
+        """Cancels the tasks and calls the callbacks, in reverse order of registration. Idempotent."""
         while self._stops:
             try:
                 if (waiting := self._stops.pop()()) is not None:
@@ -87,7 +87,7 @@ class Supervisor:
             try:
                 await run()
             except (Exception, asyncio.CancelledError) as error:
-                # A task that awaits something that another one has cancelled gets CancelledError, too.
+                # A task that awaits something that another task has cancelled gets CancelledError, too.
                 if isinstance(error, asyncio.CancelledError) and task.cancelling():
                     raise
                 self.failures[name] += 1
