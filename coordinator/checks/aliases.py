@@ -15,7 +15,7 @@ from coordinator_common.check_definitions import Alias
 
 
 class Aliases:
-    """The aliases that this node runs, by the node that they look at."""
+    """The alias checks that this member runs, indexed by the Consul node that they refer to."""
 
     def __init__(self) -> None:
         self._checks: dict[str, dict[ScheduledCheck, Alias]] = {}
@@ -45,21 +45,21 @@ def _is_target(alias: Alias, instance: Instance) -> bool:
 def mirror(
     state: State, catalog: CheckedServices, check: ScheduledCheck, alias: Alias
 ) -> str | None:
-    """Runs an alias, with a result like that of a probe."""
+    """Runs an alias check once. Like a probe, it returns why the check failed, or None if it passed."""
     present, target = catalog.on_node(alias.node), None
     if not alias.id:
-        # Whoever sees an instance also sees the health of its node.
+        # No permission check is needed: a user who may see an instance may also see the health of its node.
         target = catalog.record(alias.node, [check.service])
     elif (owner := catalog.instance(*check.pair)) is not None:
         rights = authority_of(state, owner)
         named = (i for i in present if i.id == alias.id)
         found = (i for i in named if rights.missing(Range(keys_of(i.service))) is None)
-        # Any team may use the same id on this node.
+        # Several users may have the same id on this node, so prefer an instance that the alias's owner may change.
         target = min(found, key=lambda i: (not may_change(rights, i), *i.claim), default=None)
     what = "the aliased instance" if alias.id else "the node"
     if target is None:
         return None if present and not alias.id else f"{what} is not registered"
-    # Without the target's own aliases: two that mirror each other could change for ever.
+    # Ignore the target's own alias checks, because two aliases that mirror each other could flip forever.
     definitions = target.check_definitions
     checks = {n: s for n, s in target.checks.items() if definitions[n].get("kind") != ALIAS}
     status = worst(target.own_state, checks).status

@@ -1,4 +1,4 @@
-"""Finds the address at which the target of a check answers. Every connection of a check is admitted here."""
+"""Finds the address at which the target of a check answers. Also decides where a check may connect."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unre
 from coordinator_common.check_definitions import LOOPBACK_HOSTS, Target
 
 NEXT_ADDRESS_S = 0.3
-"""If an address has not answered after this time, the next one is tried beside it (Happy Eyeballs, RFC 8305)."""
+"""If an address has not answered after this time, the next one is tried in parallel (Happy Eyeballs, RFC 8305)."""
 ATTEMPTS_MAX = 2
 """How many addresses are tried at the same time. Each attempt takes a file descriptor."""
 
@@ -20,7 +20,7 @@ ResultT = TypeVar("ResultT")
 
 
 class NotRun(Exception):
-    """The check could not be run, for a reason that lies in this node, so its result is unknown."""
+    """The check could not be run, because of a problem on this node, so its result is unknown."""
 
 
 class Dialer:
@@ -41,9 +41,9 @@ class Dialer:
     ) -> ResultT:
         """Calls `attempt` with the allowed addresses of a host, and returns the first result.
 
-        An attempt raises OSError if another address may work. It fails the check by raising Unreachable or returning a
-        note, which only counts once no older attempt is pending.
-        This method raises Unreachable, TimeoutError or NotRun.
+        An attempt raises OSError if another address may work. It fails the check by raising Unreachable or by returning
+        a failure message. Such a failure only counts once no older attempt is pending. This method raises Unreachable,
+        TimeoutError or NotRun.
         """
         try:
             async with asyncio.timeout_at(self.ends_at):
@@ -70,7 +70,7 @@ class Dialer:
     async def _addresses(self, host: str, port: int) -> list[Address]:
         sender = []
         if self._answered and not self._answered.loopback:
-            # A server that redirects to the loopback means its own machine, and must not reach this one's.
+            # A server that redirects to the loopback means its own machine, and must not reach this node's loopback.
             sender = [dataclasses.replace(self._answered, port=port)]
             if host in LOOPBACK_HOSTS:
                 return sender
@@ -93,7 +93,7 @@ class Dialer:
                     address = waiting.pop(0)
                     attempts[asyncio.create_task(attempt(address))] = address
                 else:
-                    # The newest attempt makes room, so that the oldest one has the whole timeout.
+                    # Cancel the newest attempt to make room, so that the oldest attempt gets the whole timeout.
                     next(reversed(attempts)).cancel()
             await asyncio.wait(
                 [task for task in attempts if not task.done()],
@@ -129,5 +129,5 @@ def certified_name(target: Target) -> str:
 
 
 def describe(error: OSError) -> str:
-    """Returns why a connection failed, without details that differ each time: only changed results are written."""
+    """Returns why a connection failed. Varying details are left out, because each changed result causes a write."""
     return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)

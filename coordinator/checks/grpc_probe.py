@@ -40,7 +40,10 @@ def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
 
 @functools.cache
 def _system_authorities() -> bytes:
-    """Returns the CA certificates in `SSL_CERT_FILE` or the system's bundle, unless the operator has chosen gRPC's."""
+    """Returns the CA certificates in `SSL_CERT_FILE` or in the system's bundle.
+
+    Returns no certificates if the operator has configured a CA file for gRPC.
+    """
     file = ssl.get_default_verify_paths().cafile
     if file is None or os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"):
         return b""
@@ -52,8 +55,8 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
     try:
         return await _ask(target, address, timeout_s, None)
     except ConnectionError:
-        # gRPC only trusts its own list of authorities. The system's come second, because gRPC parses them anew for
-        # each connection.
+        # By default, gRPC only trusts its built-in CAs. The system's CAs are only tried after a failure, because gRPC
+        # parses them anew for each connection.
         if not target.tls or not (authorities := await asyncio.to_thread(_system_authorities)):
             raise
     return await _ask(target, address, timeout_s, authorities)
@@ -62,9 +65,9 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
 async def _ask(
     target: GrpcTarget, address: Address, timeout_s: float, authorities: bytes | None
 ) -> str | None:
-    import grpc.aio  # It takes 9 MiB, and most nodes run no such check.
+    import grpc.aio  # Imported late, because it takes 9 MiB, and most nodes run no gRPC check.
 
-    # The address that was found to be allowed; the name may have another one by now.
+    # Connect to the IP address that was checked. The name may resolve to a forbidden address by now.
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
     host = f"[{target.host}]" if ":" in target.host else target.host
     options = _options(f"{host}:{target.port}", timeout_s)
@@ -82,7 +85,7 @@ async def _ask(
         response = await check(health_pb2.HealthCheckRequest(service=target.service))
     except grpc.aio.AioRpcError as error:
         if error.code() is grpc.StatusCode.UNAVAILABLE:
-            # gRPC only gives the text of the error.
+            # gRPC provides no errno, so look for the errno's text in the message.
             for number in EXHAUSTED:
                 if f"socket: {os.strerror(number)}" in (error.details() or ""):
                     raise OSError(number, os.strerror(number)) from error

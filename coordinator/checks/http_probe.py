@@ -59,7 +59,7 @@ def explain(error: aiohttp.ClientError | ValueError) -> str:
 
 
 def _is_within(host: str, target: HttpTarget) -> bool:
-    """Returns whether a host is the one in a check's URL or in its header Host, or a subdomain of either."""
+    """Returns whether a host equals the host in a check's URL or Host header, or is a subdomain of either."""
     named = (text.partition(":")[0] for name, text in target.headers if name.lower() == "host")
     return any(f".{host}".endswith(f".{own.lower()}") for own in (target.host, *named) if own)
 
@@ -81,7 +81,7 @@ def _without_dot_segments(path_and_query: str) -> str:
 def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str) -> HttpTarget:
     """Returns the request that follows a redirect, by the rules of Go's client, which Consul uses.
 
-    `first` is the check's own request, and `last` is the one that was redirected. Raises Unreachable.
+    `first` is the check's own request, and `last` is the request that was redirected. Raises Unreachable.
     """
     try:
         given = URL(quote(location, string.punctuation, errors="surrogateescape"), encoded=True)
@@ -136,7 +136,10 @@ async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: i
 
 
 def _connected() -> TolerantHandler:
-    """Returns the protocol for a new connection. As in Go, its address is chosen now, before any TLS handshake."""
+    """Returns the protocol for a new connection, and cancels the attempts to reach other addresses.
+
+    As in Go's client, the first address to connect wins, before any TLS handshake.
+    """
     _dialer.get().commit()
     return TolerantHandler(asyncio.get_running_loop())
 
@@ -151,7 +154,7 @@ class HttpProbe:
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
-            # No limits here: the runner limits how many checks run at the same time, and the prober how long they take.
+            # The session needs no limits, because the runner limits concurrency, and the prober enforces timeouts.
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
             # aiohttp has no public way to choose the protocol.
             connector._factory = partial(_connected)  # type: ignore[assignment]  # a subclass
@@ -191,7 +194,7 @@ class HttpProbe:
         try:
             return await self._open().request(
                 target.method,
-                # The address that was found to be allowed; the name may have another one by now.
+                # Connect to the IP address that was checked. The name may resolve to a forbidden address by now.
                 URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
                 headers={"Host": target.authority, **dict(target.headers)},
                 data=target.body.encode() or None,

@@ -16,7 +16,7 @@ from coordinator.node.interface import Node
 from coordinator.settings.core import Settings
 
 RECOUNT_S = 1.0
-"""How old the count of a service's losses may be, while no further host is lost."""
+"""How long the count of a service's lost instances is cached, unless another host is lost."""
 
 
 class LostHosts:
@@ -29,7 +29,7 @@ class LostHosts:
         self._catalog = catalog
         self._lost_at: dict[str, float] = {}
         self._guarded: dict[str, set[str]] = {}
-        """By service, the hosts on which its instances are guarded."""
+        """Maps each service to the hosts on which its instances are guarded."""
         self._counted_at = float("-inf")
         self._reviewed: set[str] = set()
         """The services whose unmarked instances were checked again since the last loss of a host."""
@@ -37,7 +37,8 @@ class LostHosts:
     def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
         """Takes note of a change in the catalog; returns service and id of the instances to check again.
 
-        Hosts are lost one after another. When a node marks an instance, those lost before it need the mark, too.
+        Hosts are lost one after another. When a node marks an instance, the instances that were lost earlier need the
+        mark, too.
         """
         if changed.service == NODES:
             self._note_host(changed, now_s)
@@ -57,7 +58,7 @@ class LostHosts:
             self._reviewed.clear()
 
     def guards(self, instance: Instance, now_s: float) -> bool:
-        """Returns whether an instance was lost together with most others of its service, within the window."""
+        """Returns whether an instance was lost together with most others of its service, within the guard's window."""
         if instance.node not in self._lost_at:
             return False
         if now_s - self._counted_at > RECOUNT_S:

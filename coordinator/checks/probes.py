@@ -28,7 +28,7 @@ from coordinator_common.check_definitions import (
 NOTE_SIZE_MAX = 512
 
 LATE_S = 0.5
-"""If a timeout fires this late, this node has hung, and possibly not the target."""
+"""If a timeout fires this late, this node itself has stalled, so the timeout does not count against the target."""
 
 log = structlog.get_logger()
 
@@ -39,7 +39,8 @@ class Prober:
     def __init__(self, resolver: Resolver, body_bytes_max: int, *, quotes: bool = False) -> None:
         """With `quotes`, the note of an HTTP check that does not pass ends with the start of the response's body.
 
-        Nodes must not quote: whoever may register a service could then read every server that the nodes can reach.
+        Nodes must not set `quotes`, because any user who may register a service could then read every server that the
+        nodes can reach.
         """
         self._resolver = resolver
         self._http = HttpProbe(body_bytes_max, NOTE_SIZE_MAX if quotes else 0)
@@ -74,7 +75,8 @@ class Prober:
             return await self._probe_target(check, target, dialer)
         except Unreachable:
             if target.tls and target.server_name in LOOPBACK_HOSTS and not dialer.request_was_sent:
-                # That name means the target's own machine, so a certificate for the machine's address is valid too.
+                # A loopback name means the target's own machine, so a certificate for the machine's address is valid
+                # too.
                 by_address = replace(target, server_name="")
                 with suppress(Unreachable):
                     return await self._probe_target(check, by_address, new_dialer())

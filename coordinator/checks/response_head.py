@@ -11,7 +11,7 @@ from aiohttp import ClientPayloadError
 from aiohttp.client_proto import ResponseHandler
 
 HEAD_BYTES_MAX = 256 * 1024
-"""Of the status line and all headers, including those of interim responses."""
+"""The maximum total size of the status line and all headers, including interim responses."""
 
 _END = re.compile(rb"\n\r?\n")
 _INTERIM = re.compile(rb"\S+ +1(?!01)\d\d")
@@ -34,7 +34,7 @@ class TolerantHandler(ResponseHandler):
 
     _head: bytearray | None = None
     _start = 0
-    """Where the interim responses end."""
+    """The offset in `_head` at which the interim (1xx) responses end."""
     _in_body = False
 
     def data_received(self, data: bytes) -> None:
@@ -55,7 +55,7 @@ class TolerantHandler(ResponseHandler):
             self._refuse("a header has no colon")
         elif end:
             self._in_body, self._head = True, None
-            # Separately, so that a malformed body does not hide the status.
+            # Pass on the head and the body separately, so that a malformed body does not hide the status.
             super().data_received(_reduced(whole))
             if body := bytes(head[end.end() :]):
                 super().data_received(body)

@@ -40,13 +40,13 @@ from coordinator.state.results import TxnResult
 from coordinator.work.steps import TimeSlicer
 
 STARTS_MAX = 32
-"""Runs that begin in one iteration of the event loop."""
+"""The maximum number of runs that begin in one iteration of the event loop."""
 
 TOLERANCE_S = 0.005
 """Runs that are due within this time begin at once: the loop's clock is coarser than its timers."""
 
 FIRST_RUNS_PER_S = 200.0
-"""How fast the first runs of checks without a result begin, so that many new checks do not all run at once."""
+"""The rate at which checks without a result get their first run, so that new checks do not all run at once."""
 
 STARTUP_PROBES_PER_S = 100.0
 """The highest rate of startup probes, so that many new instances that fail do not overload the node."""
@@ -97,16 +97,16 @@ class CheckRunner:
         self._next_startup_probe = 0.0
         self._next_warning = 0.0
         self._slots: list[dict[InstanceId, None]] = [{} for _ in range(SLOTS)]
-        """The instances with checks in each slot, also in those of other nodes."""
+        """The instances with checks in each slot, including the slots of other nodes."""
         self._held: frozenset[int] = frozenset()
-        """The slots that this node held at the last change."""
+        """The slots that this node held when `_slots_changed` was last called."""
         self._admitted: dict[InstanceId, dict[str, None]] = {}
-        """The checks of all instances, up to `checks_max`."""
+        """The names of the checks that fit within `checks_max`, by instance, whichever node runs them."""
         self._admitted_count = 0
         self._scheduled: dict[InstanceId, dict[str, ScheduledCheck]] = {}
         """The checks that this node runs, by instance and name."""
         self._changed: dict[InstanceId, None] = {}
-        """Instances to look at again."""
+        """The instances whose checks must be updated."""
         self._all_changed = True
         self._wake = asyncio.Event()
         self._runs: set[asyncio.Task[None]] = set()
@@ -124,7 +124,7 @@ class CheckRunner:
         return frozenset(self._assignment.held)
 
     async def _end_runs(self) -> None:
-        # The session is closed, so no new run begins.
+        # The session that holds the slots is closed by now, so no new run begins.
         for run in list(self._runs):
             run.cancel()
         if self._runs:
@@ -156,7 +156,7 @@ class CheckRunner:
             self._catalog.unsubscribe(subscription)
 
     def _slots_changed(self) -> None:
-        """Drops the checks of lost slots at once, and has those of new slots scheduled."""
+        """Drops the checks of lost slots at once, and queues the checks of new slots for scheduling."""
         held = self._assignment.held
         gained, self._held = held.keys() - self._held, frozenset(held)
         for pair in list(self._scheduled):
@@ -168,7 +168,7 @@ class CheckRunner:
             self._wake.set()
 
     def _look_at_all(self) -> None:
-        """Called when a task starts: it may have missed changes."""
+        """Marks all instances as changed. A task calls this when it starts, because it may have missed changes."""
         self._all_changed = True
         self._wake.set()
 
@@ -247,7 +247,7 @@ class CheckRunner:
     ) -> ScheduledCheck:
         scheduled = ScheduledCheck(instance, name, known, self._limits)
         self._next_first_run = max(now, self._next_first_run)
-        # A result that is older than the definition may be that of another target, so it is verified soon.
+        # A result that is older than the definition may refer to another target, so it is verified soon.
         recent = known is not None and known.mod_revision >= instance.mod_revision
         trusted = recent and scheduled.counter.status is not None
         scheduled.plan_first(now, self._next_first_run, trusted)
@@ -296,7 +296,8 @@ class CheckRunner:
         for scheduled in self._schedule.take(now + TOLERANCE_S, STARTS_MAX):
             removal = scheduled.removal_due()
             if removal is not None and removal <= now + TOLERANCE_S:
-                # Tries again later if this attempt fails. The catalog also shows a removal only after a moment.
+                # Schedule a retry in case this attempt fails. The delay also gives the catalog time to show the
+                # removal.
                 scheduled.removable_from = now + RETRY_S
                 self._spawn(self._remove(scheduled))
             if (
@@ -372,7 +373,7 @@ class CheckRunner:
         """Returns the message for a check that is beyond a limit, or None."""
         instance = self._catalog.instance(*scheduled.pair)
         if scheduled.dropped or instance is None:
-            # If it were admitted now, nothing would remove it again.
+            # Don't admit a check that is gone, because nothing would remove it from `_admitted` again.
             return None
         names = sorted(instance.check_definitions)
         most = self._settings.checks_per_instance_max
@@ -391,7 +392,8 @@ class CheckRunner:
             return
         known = self._catalog.result(*scheduled.pair, scheduled.name)
         if scheduled.result_was_deleted(known):
-            # The catalog reports no change if the deleted result was from before the program's restart.
+            # Reset the check here, because the catalog reports no change if the deleted result was from before the
+            # program's restart.
             self._schedule_checks(instance)
             return
         result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)

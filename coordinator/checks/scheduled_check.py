@@ -18,14 +18,17 @@ RECHECK_S = 10.0
 """How often the result of a check that can't be run is verified, and written again if it is missing."""
 
 SETTLED_FACTOR = 10
-"""The alias of a node runs this much less often while it is stored as passing: each instance of an agent has one."""
+"""The factor by which the interval of a check that mirrors a Consul node grows while its result is `passing`.
+
+Such checks are numerous, because each instance that an agent registers has one.
+"""
 
 JITTER = 0.05
 """The share of the interval by which runs vary, so that checks that began together drift apart."""
 
 
 class ScheduledCheck:
-    """A check of an instance, by the definition that this node has applied."""
+    """The schedule and state of one health check, based on the instance's definition as this node knows it."""
 
     __slots__ = (
         "again",
@@ -51,12 +54,12 @@ class ScheduledCheck:
     def __init__(
         self, instance: Instance, name: str, known: CheckResult | None, limits: Limits
     ) -> None:
-        """`known`: the stored result."""
+        """`known` is the check's stored result, if it has one."""
         self.service, self.id, self.name = instance.service, instance.id, name
         self.basis = _basis(instance, name)
         self.check: Check | None = None
         self.error = ""
-        """Why the definition is invalid; empty: it is valid."""
+        """Why the definition is invalid, or an empty string if it is valid."""
         try:
             fields: Mapping[str, Any] = instance.check_definitions[name]
             self.check = parse_check(
@@ -72,17 +75,17 @@ class ScheduledCheck:
         self.pace = NotePace()
         self.startup = StartupProbes()
         self.due: float | None = None
-        """When the next run begins; None: this check is not run."""
+        """When the next run begins, or None if this check is not run."""
         self.running = False
         """Whether a run is under way, or waits for its turn."""
         self.again = False
-        """Whether the next run begins as soon as this one has ended."""
+        """Whether the next run begins as soon as the current run has ended."""
         self.dropped = False
         """Whether this node no longer runs this check."""
         self.failed = False
         """Whether the last run failed."""
         self.settled = False
-        """Whether it is the alias of a node, and stored as passing; see SETTLED_FACTOR."""
+        """Whether the check mirrors a Consul node and its stored result is `passing`; see `SETTLED_FACTOR`."""
         self.critical_since: float | None = None
         self.removable_from = 0.0
         """When the next attempt to remove the instance may begin."""
@@ -99,7 +102,7 @@ class ScheduledCheck:
 
     @property
     def alias(self) -> Alias | None:
-        """What the check mirrors, if it is an alias."""
+        """The instance or node that the check mirrors, or None if the check is not an alias."""
         return None if self.check is None else self.check.alias
 
     def matches(self, instance: Instance) -> bool:
@@ -121,14 +124,14 @@ class ScheduledCheck:
             self.critical_since = now
 
     def removal_due(self) -> float | None:
-        """Returns when the instance is to be removed because of this check; None: it is not."""
+        """Returns when the instance is to be removed because of this check, or None if no removal is pending."""
         check = self.check
         if check is None or check.deregister_s is None or self.critical_since is None:
             return None
         return max(self.critical_since + check.deregister_s, self.removable_from)
 
     def next_due(self) -> float | None:
-        """Returns when the next run or the removal is due; None: neither is."""
+        """Returns when the next run or the removal is due, or None if neither is pending."""
         times = [
             time
             for time in (None if self.running else self.due, self.removal_due())
@@ -137,7 +140,7 @@ class ScheduledCheck:
         return min(times, default=None)
 
     def plan_first(self, now: float, latest: float, known: bool) -> None:
-        """Sets the first run to a random time within the interval; if no result is `known`, not after `latest`."""
+        """Schedules the first run at a random time within the interval, but by `latest` if no result is `known`."""
         if self.periodic:
             interval_s = self.check.interval_s if self.check is not None else RECHECK_S
             spread = now + random.random() * interval_s
@@ -148,7 +151,7 @@ class ScheduledCheck:
         self.again, self.due = self.running, now
 
     def plan_next(self, began: float, now: float) -> None:
-        """Sets the next run after one that began at `began`."""
+        """Schedules the next run after a run that began at `began`."""
         interval_s = self.check.interval_s if self.check is not None else RECHECK_S
         interval_s *= SETTLED_FACTOR if self.settled else 1
         self.settled = False
@@ -157,7 +160,7 @@ class ScheduledCheck:
 
 
 def _basis(instance: Instance, name: str) -> tuple[object, ...]:
-    """Returns all that the check depends on."""
+    """Returns the values that a check depends on. If any of them changes, the check starts over."""
     definition = instance.check_definitions.get(name)
     program = program_of(instance.address, instance.port, instance.metadata, instance.version)
     return definition, program, instance.session, instance.create_revision

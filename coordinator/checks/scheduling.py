@@ -43,7 +43,7 @@ class Schedule(Generic[T]):
         return taken
 
     def next_due(self) -> float | None:
-        """Returns when the next item is due; None: there are no items."""
+        """Returns when the next item is due, or None if there are no items."""
         while self._heap and not self._is_valid(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
@@ -73,11 +73,11 @@ class ConcurrencyLimit(Generic[T]):
         return len(self._running)
 
     def add(self, item: T, failed: bool) -> None:
-        """Adds an item that is to run. `failed`: whether its last run failed."""
+        """Adds an item that is to run. `failed` says whether its last run failed."""
         (self._waiting_failed if failed else self._waiting).append(item)
 
     def start_next(self) -> T | None:
-        """Returns the next item, which now counts as running. None: the limit is reached, or no item waits."""
+        """Returns the next item, which now counts as running, or None if the limit is reached or no item waits."""
         if len(self._running) >= self._limit:
             return None
         if self._waiting:

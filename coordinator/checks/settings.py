@@ -13,24 +13,26 @@ class CheckSettings(Section):
     """The settings of the health checks that a node runs."""
 
     checks_allowed_networks: tuple[str, ...] = networks(
-        "Networks that health checks may connect to; empty: all."
+        "Networks that health checks may connect to. By default, all networks are allowed."
     )
     checks_max: int = limit(
         20_000,
-        "Health checks of all instances; further ones are not run and are critical, with a note that gives the "
-        "reason.",
+        "Maximum number of health checks in the cluster. Further checks are not run and are reported as critical, "
+        "with a note that gives the reason.",
     )
     checks_per_instance_max: int = limit(
         16,
-        "Health checks of one instance; further ones are not run and are critical, too. A definition with more than "
-        "32 is invalid.",
+        "Maximum number of health checks of one instance. Further checks are not run and are reported as critical. "
+        "An instance definition with more than 32 checks is invalid.",
     )
     checks_concurrent_max: int = limit(
         256,
-        "Health checks that one node runs at the same time; others wait. Each takes a file descriptor, or two "
-        "while an address of its host does not answer.",
+        "Maximum number of health checks that one node runs at the same time; further checks wait. Each running "
+        "check takes a file descriptor, or two while an address of its host does not answer.",
         descriptors=True,
     )
     check_body_bytes_max: int = limit(
-        64 * KIB, "How much of a response body a health check searches for its text."
+        64 * KIB,
+        "Maximum number of bytes of a response body that an HTTP health check searches for the expected "
+        "text.",
     )

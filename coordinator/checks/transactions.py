@@ -43,8 +43,8 @@ def write_result(
 ) -> Txn:
     """Returns the transaction that writes the result of a check.
 
-    It is written under the session of the definition, so that it is deleted together with the instance. `revision`:
-    that of the slot's key.
+    The result is written under the session of the definition, so that it is deleted together with the instance.
+    `revision` is the revision of the slot's key.
     """
     value = encode_state(state.status, state.note[:NOTE_SIZE_MAX], guarded=state.guarded)
     put = Put(_result_key(instance, check), value, instance.session)
@@ -61,8 +61,8 @@ def remove_instance(
 ) -> Txn:
     """Returns the transaction that deletes all keys of an instance because a check failed for too long.
 
-    `result_revision` and `state_revision`: the revisions of the check's result and of the instance's state that the
-    decision was based on; 0: the key did not exist. An operator may have changed the state since.
+    `result_revision` and `state_revision` are the revisions of the check's result and of the instance's state that the
+    decision was based on. 0 means that the key did not exist. An operator may have changed the state since.
     """
     conditions = (
         *_conditions(instance, slot, revision),

@@ -43,7 +43,7 @@ class ResultCounter:
         self._successes_needed = successes_before_passing
         self._failures = self._successes = 0
         self.status = status
-        """`passing`, `warning` or `critical`; None: there have not been enough runs."""
+        """`passing`, `warning` or `critical`, or None if there have not been enough runs."""
 
     @classmethod
     def of(cls, check: Check | None, known: InstanceState | None, initial: str | None) -> Self:
@@ -89,7 +89,7 @@ def verdict(
 ) -> InstanceState | None:
     """Counts the outcome of a run, and returns the check's result, or None if the last result stays.
 
-    A run that contradicts the status changes nothing until it reaches its threshold, not even the note.
+    Runs that contradict the status change nothing, not even the note, until their number reaches the check's threshold.
     """
     passed = outcome.status != "critical"
     status = counter.observe(passed) if startup.observe(passed) else None
@@ -110,12 +110,12 @@ class NotePace:
         self._pause_s, self._written_at = 0.0, -math.inf
 
     def due(self, status: str, pause_s_max: float = NOTE_PAUSE_S_MAX) -> float:
-        """Returns when a new note may be written. A passing check has no cause to report, so it waits longest."""
+        """Returns when a new note may be written. A passing check has no failure to explain, so it waits longest."""
         pause_s = pause_s_max if status == "passing" else min(self._pause_s, pause_s_max)
         return self._written_at + pause_s
 
     def record_write(self, now: float, *, new_status: bool) -> None:
-        """Begins the next pause. It is the shortest one after a new status, or after a note that has lasted long."""
+        """Begins the next pause. The backoff is reset if the status is new, or if the note was stable for long."""
         waited_s = now - self._written_at
         if new_status or waited_s > self._pause_s + NOTE_PAUSE_S_MAX:
             self._pause_s = NOTE_PAUSE_S_MIN
