@@ -25,19 +25,19 @@ TLS handshakes take longer, so their steps wait in the scheduler. Each waiting s
 keeps a flood in the system's queue, where it costs nothing, and lets the handshakes that have begun finish soon.
 """
 STANDING_S = 1.0
-"""If connections have waited for so long without a break, and a client has given up, the queue is kept short."""
+"""Load shedding begins when the accept queue has not been empty for this long, and a waiting client has given up."""
 WAIT_S_MAX = 0.1
-"""From then on, until the queue is empty, connections that have waited for longer are refused."""
+"""While shedding load, connections that have waited longer than this are refused, until the queue is empty."""
 REFUSED_PER_TURN = 256
-"""Each takes four system calls."""
+"""The maximum number of connections refused in one turn of the event loop. Each refusal takes four system calls."""
 SHORT_BACKLOG = 128
-"""The length of the queue while refusing is too slow. The system then ignores further attempts, at no cost."""
+"""The length of the accept queue while refusals can't keep up. The kernel then drops further attempts at no cost."""
 REQUEST_BYTES_MAX = 16 * 1024
-"""So much is read from a refused connection: closing it with unread input would reset it, and lose the refusal."""
+"""How much is read from a refused connection. Closing it with unread input would reset it, and lose the refusal."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1)."""
 RETRY_S = 0.1
-"""How long no connection is accepted after the system had no resources for one."""
+"""How long accepting pauses after the system has run out of file descriptors or memory."""
 
 log = structlog.get_logger()
 
@@ -51,7 +51,7 @@ class Accepted(Protocol):
         ...
 
     def register(self) -> bool:
-        """Counts the connection towards the limit; returns False if that is reached."""
+        """Counts the connection towards the limit; returns False if the limit is reached."""
         ...
 
     def connection_lost(self, exc: Exception | None) -> None: ...
@@ -60,9 +60,9 @@ class Accepted(Protocol):
 class Acceptor:
     """Accepts connections and does their TLS handshakes.
 
-    asyncio's own servers report a connection only after its handshake, so a client could open any number of them. Those
-    of uvloop accept only one in each turn of the event loop. On a busy node, clients would then give up while they wait
-    in the queue, and their next attempts would make it longer.
+    asyncio's own servers report a connection only after its handshake, so a client could open any number of them.
+    uvloop's servers accept only one connection in each turn of the event loop. On a busy node, clients would then give
+    up while they wait in the queue, and their next attempts would lengthen the queue.
     """
 
     def __init__(
@@ -79,13 +79,14 @@ class Acceptor:
         try_again: Callable[[bytes], bytes] | None = None,
         busy: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for the first byte of a TLS
-        handshake, and again for its rest.
+        """Starts to accept connections on the listening socket `bound`, which is closed with this object.
 
-        `full`: for the log, about a connection beyond the limit. `refusal`: sent to its client, if there is no TLS.
-        `http2`: offer HTTP/2 in the handshake. `try_again` returns the reply to the input of a connection that has
-        waited for too long; None: `refusal`. `busy` returns whether requests of accepted connections are waiting.
-        `backlog`: the length of the socket's queue.
+        `backlog` is the length of the socket's queue. `timeout_s` applies to the first byte of a TLS handshake, and
+        again to the rest of the handshake. With `http2`, the handshake offers HTTP/2.
+
+        For a connection beyond the limit, `full` is logged, and `refusal` is sent unless TLS is used. `try_again` takes
+        the input of a connection that has waited for too long, and returns the reply, which defaults to `refusal`.
+        `busy` returns whether requests of accepted connections are waiting.
         """
         self._busy = busy
         self._scheduler = current_scheduler()
@@ -96,14 +97,14 @@ class Acceptor:
         """Since when the queue has not been empty."""
         self._sheds = False
         self._marked, self._marked_at = 0, 0.0
-        """How many of the connections that waited at that time still do."""
+        """`_marked` is the number of connections that were queued at the time `_marked_at` and are still waiting."""
         self.refused_at = -math.inf
         """When a connection was last refused for having waited too long."""
         self._refused = 0
-        """How many were refused since the last break of `STANDING_S`."""
+        """The number of refused connections. It is reset after `STANDING_S` without a refusal."""
         self._backlog = backlog
         self._shortened: asyncio.TimerHandle | None = None
-        """Runs while the queue has the length `SHORT_BACKLOG`."""
+        """The timer that restores the queue's length. It is set while that length is `SHORT_BACKLOG`."""
         self._full = full
         self._http2 = http2
         self._refusal = refusal if encryption is None else b""
@@ -131,7 +132,10 @@ class Acceptor:
             self._marked, self._marked_at = waiting, now
 
     def _refuse_marked(self, now: float) -> None:
-        """Without this, each client might give up just before its turn, and none would be served."""
+        """Refuses the connections that have waited for too long.
+
+        Otherwise, each client might give up just before its turn, and no client would be served.
+        """
         if now - self.refused_at >= STANDING_S:
             self._refused = 0
         for _ in range(min(self._marked, REFUSED_PER_TURN)):
@@ -148,7 +152,8 @@ class Acceptor:
                     accepted.send(self._try_again(received))
 
     def _accept_some(self, now: float) -> None:
-        # Otherwise, the clients of a flood would give up in the next queue, after they have cost much more.
+        # Accept slowly while requests are waiting. Otherwise, the clients of a flood would give up in the scheduler's
+        # queue, after they have cost much more.
         most = 1 if self._sheds and self._busy() else ACCEPTED_PER_TURN
         for _ in range(most - self.waiting_handshakes):
             try:
@@ -179,7 +184,8 @@ class Acceptor:
         refuses = now - self.refused_at < STANDING_S
         if (refuses or now - self._standing_since > STANDING_S) and has_given_up(accepted):
             self._sheds = True
-            # After a whole queue of refusals, this client came while they went on, and they did not help it.
+            # A full queue's worth of connections was refused, so this client arrived during the refusals, and still
+            # gave up. Refusing is too slow, so shorten the queue.
             if refuses and self._refused >= self._backlog and self._shortened is None:
                 self._socket.listen(SHORT_BACKLOG)
                 self._shortened = self._loop.call_later(STANDING_S, self._lengthen)
@@ -214,12 +220,13 @@ class Acceptor:
             async with asyncio.timeout(self._timeout_s):
                 if not (await self._begins_tls(accepted) or encryption.required):
                     return protocol
-            # The time starts again: cutting off a slow client would waste the work that both sides have done.
+            # The timeout starts again: cutting off a slow client would waste the work that both sides have done.
             async with asyncio.timeout(self._timeout_s):
                 context = encryption.context if self._http2 else encryption.context_without_http2
                 transport = TlsTransport(context, protocol)
                 await transport.shake_hands(accepted, partial(self._await_turn, accepted))
-            # After a revocation, the servers check only established connections, and this one is not established yet.
+            # After a revocation, the servers check only established connections, and this connection is not established
+            # yet. So check it again once it is, if anything has changed by then.
             version = encryption.version
             transport.is_refused = lambda tls: (
                 encryption.version != version and encryption.refuses(tls)
@@ -233,7 +240,7 @@ class Acceptor:
         return transport
 
     async def _await_turn(self, accepted: socket.socket, first: bool) -> None:
-        """Waits until there is time for a step of a handshake. Raises OSError if it is not worth beginning."""
+        """Waits until there is time for a step of a handshake. Raises OSError if the client left before it began."""
         if self.waiting_handshakes or not self._scheduler.has_time():
             self.waiting_handshakes += 1
             try:

@@ -1,7 +1,8 @@
 """The transport of a UDP server, which sends each reply from the address that received the request.
 
-For a socket on all addresses, the system would choose the source by the route, and clients drop a reply from another
-address than they asked. The transports of asyncio and uvloop have no access to the control messages that prevent that.
+For a socket bound to a wildcard address, the system would choose the source address by the route. But clients drop a
+reply that does not come from the address to which they sent the request. The transports of asyncio and uvloop have no
+access to the control messages that set the source address.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class ReplyingTransport(asyncio.DatagramTransport):
             self._protocol.datagram_received(data, (*sender, control))
 
     def sendto(self, data: bytes | bytearray | memoryview, addr: Any = None) -> None:
-        """Sends a reply. `addr` must come from `datagram_received`, as it also holds the address that was asked."""
+        """Sends a reply. `addr` must come from `datagram_received`, as it also holds the request's destination."""
         control = [(level, kind, _as_source(level, info)) for level, kind, info in addr[-1]]
         try:
             self._socket.sendmsg([data], control, 0, addr[:-1])

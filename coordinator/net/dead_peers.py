@@ -11,15 +11,15 @@ from functools import partial
 from typing import Any
 
 SHARED_SOCKET = "shared_socket"
-"""For `get_extra_info` of a request over HTTP/2: the socket that it shares with other requests."""
+"""The `get_extra_info` key for the socket that a request over HTTP/2 shares with other requests."""
 
 _TCP_RXT_CONNDROPTIME = 0x80
-"""Of macOS, in seconds."""
+"""The macOS counterpart of the option `TCP_USER_TIMEOUT`. Its value is in seconds."""
 _TCP_INFO = struct.Struct("2xB53xI")
-"""Of Linux: `tcpi_retransmits` and `tcpi_last_ack_recv`, which is in milliseconds."""
+"""Unpacks `tcpi_retransmits` and `tcpi_last_ack_recv` (in milliseconds) from Linux's `tcp_info`."""
 
 Unanswered = Callable[[], float]
-"""Returns for how many seconds a peer has acknowledged nothing, while something is being sent to it again; else 0."""
+"""Returns the seconds since a peer's last acknowledgement while data is being retransmitted, and 0 otherwise."""
 
 
 def expect_acknowledgements(
@@ -27,7 +27,7 @@ def expect_acknowledgements(
 ) -> Unanswered | None:
     """Breaks the connection of a transport if what it sends is not acknowledged within this time (RFC 5482).
 
-    Returns a function that tells earlier that the peer does not answer, if the system provides that.
+    Returns a function that detects a silent peer before the timeout, or None if the system does not support that.
     """
     found = get_extra_info("socket") or get_extra_info(SHARED_SOCKET)
     if found is None:

@@ -37,7 +37,7 @@ class _Contexts(NamedTuple):
 
 
 class Encryption:
-    """The files, read and checked. Changed files take effect on new connections."""
+    """The validated TLS configuration for clients. Changed files take effect on new connections."""
 
     def __init__(
         self,
@@ -51,31 +51,31 @@ class Encryption:
     ) -> None:
         """Raises ConfigError if a file can't be used.
 
-        `certificate` may be a chain. With `client_authorities`, every client must present a certificate that one of
-        them signed. Unless `required`, clients may also connect without TLS; grpcio's server does not support that.
-        `host`: the log warns if the certificate does not name it.
+        `certificate` may be a chain. With `client_authorities`, every client must present a certificate signed by a CA
+        in that file. Unless `required`, clients may also connect without TLS; grpcio's server does not support that. A
+        warning is logged if the certificate is not valid for `host`.
         """
         self.required = required
         self.revoked = revoked or RevokedByCluster()
-        """These are refused besides those in the file of authorities."""
+        """The certificates that the cluster has revoked. The CRLs in the CA file apply as well."""
         self._refusals: dict[tuple[bytes, int | None, int], str] = {}
         """The cached results of `_refusal_of_pem`."""
         self.revoked.on_change(self._refusals.clear)
         self._admitted: OrderedDict[int, None] = OrderedDict()
-        """Hashes of the connections of grpcio's server that have made a call, the latest caller last."""
+        """Hashes of the connections of grpcio's server that have made a call, least recently used first."""
         files = certificate, key, client_authorities
         self._current = Renewable(files, _make_contexts, ("server",), self.revoked, host)
         self.renewals = 0
-        """How often changed files or lists were taken into use. Any server that shares them may notice a change."""
+        """How often changed certificates or CRLs were loaded. Servers compare this number to detect a reload."""
 
     @property
     def context(self) -> ssl.SSLContext:
-        """For a new connection to a server that speaks HTTP/2 and HTTP/1, over TLS 1.2 or 1.3."""
+        """The context for a new connection to a server that speaks HTTP/2 and HTTP/1, over TLS 1.2 or 1.3."""
         return self._current.current.http2
 
     @property
     def context_without_http2(self) -> ssl.SSLContext:
-        """The same for other servers, to which clients must not speak HTTP/2."""
+        """The context for a new connection to a server that does not speak HTTP/2."""
         return self._current.current.other
 
     @property
@@ -95,7 +95,7 @@ class Encryption:
     def refuses(
         self, transport: asyncio.BaseTransport, *, new: bool = False, host: str = ""
     ) -> bool:
-        """Returns whether the chain of a client is revoked, or has expired before a `new` connection.
+        """Returns whether a client's certificate chain is revoked or, for a `new` connection, has expired.
 
         `host` is the client's address for the log, if the transport does not know it yet.
         """
@@ -108,13 +108,14 @@ class Encryption:
     def refusal_of_call(self, pem: bytes, peer: str, *, resumed: bool) -> str:
         """Returns why grpcio's server must refuse a call with these certificates, from this address and port.
 
-        Dates count only for a connection's first call, as an open connection outlasts its certificates.
+        Validity periods are only checked on a connection's first call, because a connection stays open when its
+        certificates expire.
         """
         connection = hash((pem, peer, resumed))
         new, reason = connection not in self._admitted, ""
         if new or self.has_revocations:
             reason = self._refusal_of_pem(pem, int(time.time()) if new else None)
-        # In a full handshake, grpcio has found the authority.
+        # An unknown CA only matters in a resumed TLS session. In a full handshake, grpcio has verified the CA.
         if reason and (resumed or reason != UNKNOWN):
             report_refused_handshake(peer.rpartition(":")[0], reason)
             return reason
@@ -125,7 +126,10 @@ class Encryption:
         return ""
 
     def _refusal_of_pem(self, pem: bytes, second: int | None) -> str:
-        """Judges certificates, with a cache. `second` is the present time, or None if dates don't count."""
+        """Returns why certificates are refused, and caches the result.
+
+        `second` is the current time, or None to ignore validity periods.
+        """
         key = hashlib.sha256(pem).digest(), second, self.renewals
         if key not in self._refusals:
             if len(self._refusals) >= CERTIFICATES_CACHED_MAX:
@@ -147,11 +151,11 @@ class Encryption:
 
     @property
     def has_revocations(self) -> bool:
-        """Whether any certificate can be revoked."""
+        """Whether there are any revocations to check certificates against."""
         return self._current.admission.has_revocations
 
     def renew(self, force: bool = False) -> bool:
-        """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
+        """Reloads changed files, and returns whether it did. If they are unusable, the old contents stay in use."""
         before = self._current.admission
         renewed = self._current.renew(force)
         if self._current.admission is not before:
@@ -161,24 +165,25 @@ class Encryption:
     def follow_changes(self, close_refused: Callable[[], None]) -> asyncio.Task[None]:
         """Starts a task that reloads changed files, until the caller cancels it.
 
-        `close_refused` is called after each reload, whoever has made it, and after each revocation by the cluster.
+        `close_refused` is called after each reload, even if other code started that reload, and after each revocation
+        by the cluster.
         """
 
         async def follow(seen: int) -> None:
             while True:
                 await asyncio.sleep(REVOCATION_CHECK_S)
-                # A long revocation list would hold the event loop for most of a second.
+                # Reload in a thread, because a long revocation list would hold the event loop for most of a second.
                 await asyncio.to_thread(self.renew)
                 if seen != self.renewals:
                     seen = self.renewals
-                    # As a callback of the event loop, it can fail without ending this task.
+                    # As a callback of the event loop, `close_refused` can fail without ending this task.
                     asyncio.get_running_loop().call_soon(close_refused)
 
         self.revoked.on_change(close_refused)
         return asyncio.create_task(follow(self.renewals))
 
     def credentials(self) -> grpc.ServerCredentials:
-        """Returns the certificate and the authorities for grpcio's server, which asks for changes itself."""
+        """Returns the certificate and the CAs for grpcio's server, which polls for changes itself."""
         import grpc
 
         seen = self.renewals

@@ -9,12 +9,12 @@ import sys
 
 BACKLOG = 128
 PORT_TRIES = 20
-"""Attempts to find a port that is free on all addresses, if port 0 was given."""
+"""The number of attempts to find a port that is free on all addresses, if port 0 was given."""
 _NOT_HERE = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 _UNACKED = struct.Struct("24xI")
 """`tcpi_unacked` of Linux's `tcp_info`, which for a listening socket is the length of its queue."""
 _ESTABLISHED = b"\x01"
-"""`tcpi_state`, the first byte of `tcp_info`."""
+"""The value of `tcpi_state`, the first byte of `tcp_info`, for an established connection."""
 
 SockAddr = tuple[socket.AddressFamily, tuple[str | int | bytes, ...]]
 
@@ -22,10 +22,10 @@ SockAddr = tuple[socket.AddressFamily, tuple[str | int | bytes, ...]]
 def listen(
     host: str, port: int, *kinds: socket.SocketKind, backlog: int = BACKLOG
 ) -> tuple[list[socket.socket], int]:
-    """Returns a socket of each kind for each address of a host, all at one port, and that port.
+    """Binds a socket of each kind to each address of a host, all on one port. Returns the sockets and the port.
 
     Port 0 is any free port. A host name may have addresses that this machine lacks, such as ::1 where IPv6 is turned
-    off. They are skipped, unless there is no other. Raises OSError.
+    off. They are skipped, unless the name has no other address. Raises OSError.
     """
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     addresses: list[SockAddr] = [

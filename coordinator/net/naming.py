@@ -9,7 +9,7 @@ import socket
 NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 NAME_RULE = "1 to 63 letters, digits, dots, dashes and underscores, the first a letter or a digit"
 ADDRESS_LENGTH_MAX = 300
-"""In characters; the longest host name has 253."""
+"""The maximum length of an address in characters. The longest host name has 253."""
 
 
 def check_name(name: str) -> None:
@@ -19,7 +19,7 @@ def check_name(name: str) -> None:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Returns host and port of `host:port`, IPv6 in brackets. Raises ValueError with a message for users."""
+    """Splits `host:port` or `[IPv6]:port` into host and port. Raises ValueError with a message for users."""
     host, colon, port = address.rpartition(":")
     bracketed = host.startswith("[") and host.endswith("]")
     plain = host[1:-1] if bracketed else host
@@ -41,9 +41,10 @@ def is_wildcard(host: str) -> bool:
 
 
 def reachable(bound: str, known: str = "") -> str:
-    """Returns the address to give others for one that a node binds.
+    """Returns the address to advertise for a node that listens on `bound`.
 
-    In place of all interfaces it has the host of `known`, another address of the node, or else the machine's name.
+    A wildcard host is replaced by the host of `known`, which is another address of the node, or else by the machine's
+    host name.
     """
     host, port = split_address(bound)
     if not is_wildcard(host):
@@ -67,5 +68,5 @@ def is_loopback(host: str) -> bool:
         address = ipaddress.ip_address(host)
     except ValueError:
         return False
-    # Only newer versions of Python look into a mapped address by themselves.
+    # Only newer versions of Python unwrap an IPv4-mapped address by themselves.
     return (getattr(address, "ipv4_mapped", None) or address).is_loopback

@@ -43,7 +43,7 @@ def field(number: int, content: bytes) -> bytes:
 
 
 def field_head(number: int, length: int) -> bytes:
-    """Returns what comes before the content of a field that holds bytes or a message."""
+    """Returns the tag and length that precede the content of a field that holds bytes or a message."""
     tag = number << 3 | _LENGTH_DELIMITED
     return _pack_two(tag, length) if tag | length < 0x80 else varint(tag) + varint(length)
 
@@ -95,7 +95,7 @@ class PartlyEncoded:
     __slots__ = ("_head", "_parts")
 
     def __init__(self, head: Message, parts: Sequence[bytes]) -> None:
-        """`parts`: encoded fields of the same message type as `head`."""
+        """`parts` are encoded fields of the same message type as `head`."""
         self._head = head
         self._parts = parts
 
@@ -104,7 +104,7 @@ class PartlyEncoded:
         return b"".join(self.parts())
 
     def parts(self) -> Sequence[bytes]:
-        """Returns the encoded message in parts; those that were given are not copied."""
+        """Returns the encoded message in parts, without copying the parts that were already encoded."""
         return (self._head.SerializeToString(), *self._parts)
 
     def ByteSize(self) -> int:

@@ -2,7 +2,7 @@
 
 A handler is an async function that takes a `Call` and its request, or a `Stream`. It returns or sends protobuf
 messages, and raises `errors.RequestError` to end a call with a status. Handlers do not depend on a server library, so
-the same ones run on both gRPC servers (`net/grpc/`).
+the same handlers run on both gRPC servers (`net/grpc/`).
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ ResponseT = TypeVar("ResponseT", contravariant=True)
 
 
 CLIENT: ContextVar[str] = ContextVar("client", default="")
-"""The address of the client that the current task serves, as in `Call.peer`; empty: not known.
+"""The address of the client that the current task serves, as in `Call.peer`, or "" if it is not known.
 
-It may be unset in `SplitMethod.finish`. If that fails, the server passes the address to `RequestError.refused`.
+It may be unset in `SplitMethod.finish`. If `finish` fails, the server passes the address to `RequestError.refused`.
 """
 
 
@@ -51,12 +51,12 @@ class Call(Protocol):
 
     @property
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """The client's certificate, as from `ssl.SSLSocket.getpeercert`; None: it sent none."""
+        """The client's certificate, as from `ssl.SSLSocket.getpeercert`, or None if it sent none."""
         ...
 
     @property
     def deadline(self) -> float | None:
-        """The client's deadline, as time of the event loop in seconds; None: it set none."""
+        """The client's deadline, as time of the event loop in seconds, or None if it set no deadline."""
         ...
 
 
@@ -64,7 +64,7 @@ class Stream(Call, Protocol[RequestT, ResponseT]):
     """One bidirectional stream of one client."""
 
     async def receive(self) -> RequestT | None:
-        """Returns the client's next message; None: the client has ended its side of the stream."""
+        """Returns the client's next message, or None if the client has ended its side of the stream."""
         ...
 
     async def send(self, response: ResponseT) -> None:
@@ -92,9 +92,10 @@ class DivertibleStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT
     """A stream whose client always uses the first of its addresses that answers, whatever its calls return."""
 
     def divert(self, lasts: Callable[[], bool]) -> None:
-        """Has the client connect anew for its next call, to another server if it can.
+        """Makes the client reconnect for its next call, to another server if it can.
 
-        While `lasts` returns True, new connections from its host are greeted late, so that other addresses win.
+        While `lasts` returns True, the server delays new connections from the client's host, so that the client's other
+        addresses answer first.
         """
         ...
 
@@ -148,7 +149,7 @@ async def complete_reply(reply: Message | LargeReply | Awaitable[Message | Large
 
 
 def split_method(method: Callable[[Call, Any], Awaitable[Any]]) -> SplitMethod:
-    """Returns a method as a `SplitMethod`; `finish` does nothing for one that is not split."""
+    """Returns a method as a `SplitMethod`. If the method was not split, `finish` just passes its result on."""
     return method if isinstance(method, SplitMethod) else SplitMethod(method)
 
 
@@ -157,10 +158,10 @@ class PerCaller:
     """A unary method that is carried out differently for each caller."""
 
     select: Callable[[Any], SplitMethod]
-    """Takes the call. May raise RequestError."""
+    """Takes the call, and returns the method for its caller. May raise RequestError."""
 
     async def __call__(self, call: Call, request: Any) -> Message:
-        """Serves a call, for servers that do not look for the method themselves."""
+        """Serves a call, for servers that do not call `select` themselves."""
         CLIENT.set(call.peer)
         return await self.select(call)(call, request)
 
@@ -196,7 +197,7 @@ class NestedRequestType:
 MAX_DEPTH_ERROR = "MaxDepth"
 """Part of the protobuf library's error for a message that is nested too deeply.
 
-Version 6 gives no reason, so there such a message is refused as malformed.
+Version 6 of the library gives no reason in its errors, so with that version such a message is refused as malformed.
 """
 
 
@@ -209,10 +210,12 @@ class Unary:
     response: type[Any]
     call: Callable[[Call, Any], Awaitable[Any]]
     waits: bool = False
-    """Whether a call may wait for a long time. Like a stream, it then ends when its credentials do, and when
-    the member becomes stale."""
+    """Whether a call may wait for a long time.
+
+    Like a stream, such a call ends when its credentials become invalid, or when the member becomes stale.
+    """
     logs_in: bool = False
-    """Whether the token of a call is ignored: clients send the old one along when they need another."""
+    """Whether the token of a call is ignored, because clients still send their old token when they log in again."""
 
 
 @dataclass(frozen=True)
@@ -223,13 +226,13 @@ class Bidi:
     request: type[Any]
     response: type[Any]
     call: Callable[[Any], Awaitable[None]]
-    """Takes a `Stream`."""
+    """The handler, which takes a `Stream`."""
     drains: bool = False
-    """Whether it takes a `DrainingStream`. The server ends all other streams when it stops."""
+    """Whether the handler takes a `DrainingStream`. The server ends all other streams when it stops."""
     checks_staleness: bool = False
-    """Whether the handler sees to it that no old data is taken for current. Other streams end on a stale member."""
+    """Whether the handler itself deals with stale data. Other streams are ended when the member becomes stale."""
     urgent: bool = False
-    """Whether a call begins at once, however busy the member is: for keep-alives."""
+    """Whether a call begins at once, however busy the member is. Keep-alives need this."""
     watches: bool = False
     """Whether a call follows changes or messages. Such calls have their own queue, so that they delay no others."""
     renews_token: bool = False
@@ -250,8 +253,8 @@ class Service:
 def deadline_of(call: Call, timing: Timing) -> float:
     """Returns the deadline for the work of a call, as time of the event loop.
 
-    It is a little before the client's own deadline, so that the client still receives the error, with the information
-    whether a write may have been applied.
+    The result is a little before the client's own deadline, so that the client still receives the error, with the
+    information whether a write may have been applied.
     """
     if call.deadline is None:
         return timing.deadline()

@@ -1,7 +1,7 @@
 """The server's side of a TLS connection with a client.
 
 The event loop's own TLS is not used, for two reasons. It computes each step of a handshake as soon as the input has
-arrived, however many handshakes there are. And it gives each connection a buffer of 256 KiB, and further ones that
+arrived, however many handshakes there are. And it gives each connection a buffer of 256 KiB, and further buffers that
 grow to the size of its largest message.
 """
 
@@ -17,7 +17,7 @@ from typing import Any, cast
 
 PIECE_BYTES = 4096
 HANDSHAKE_PIECE_BYTES = 512
-"""Data passes OpenSSL's memory buffers in pieces of these sizes, because these buffers never shrink."""
+"""Data passes through OpenSSL's memory buffers in pieces of these sizes, because these buffers never shrink."""
 RECORD_BYTES_MAX = 16384
 CLOSE_TIMEOUT_S = 30.0
 """How long a client may take to read the last output, and to close its side of the connection."""
@@ -28,7 +28,7 @@ _descriptions: dict[bytes | None, object] = {}
 
 
 def _describe_peer(tls: ssl.SSLObject) -> object:
-    """Returns the result of `getpeercert`. It is shared, as the instances of a service often have one certificate."""
+    """Returns the result of `getpeercert`. It is cached, as the instances of a service often share a certificate."""
     certificate = tls.getpeercert(binary_form=True)
     if certificate not in _descriptions:
         if len(_descriptions) >= DESCRIPTIONS_MAX:
@@ -62,7 +62,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol = protocol
         self._tcp: asyncio.Transport
         self.is_refused: Callable[[TlsTransport], bool] | None = None
-        """A last check when the socket is connected. The protocol gets no input from a client that it refuses."""
+        """A final check that runs when the socket is connected. If it returns True, the protocol gets no input."""
         self._certificate: object = None
         self._paused = False
         self._ended = False
@@ -74,7 +74,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     ) -> None:
         """Does the handshake. Raises OSError.
 
-        `before_step` is awaited before each computation, with whether nothing has been sent to the client yet.
+        `before_step` is awaited before each computation. Its argument is True if nothing has been sent to the client
+        yet.
         """
         loop, answered, complete = asyncio.get_running_loop(), False, False
         while not complete:
@@ -87,7 +88,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             except ssl.SSLError:
                 with contextlib.suppress(OSError):
                     connected.send(self._outgoing.read())
-                    # Closing with unread input would reset the connection, and the client might lose that alert.
+                    # Closing with unread input would reset the connection, and the client might lose the TLS alert.
                     connected.recv(RECORD_BYTES_MAX)
                 raise
             if self._outgoing.pending:
@@ -113,7 +114,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     # --- the protocol of TCP's transport --------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's transports.
         self._tcp = cast("asyncio.Transport", transport)
         is_refused, self.is_refused = self.is_refused, None
         self._protocol.connection_made(self)
@@ -159,7 +160,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     pieces.append(piece)
             except ssl.SSLWantReadError:
                 pass
-            except ssl.SSLZeroReturnError:  # This is how the end shows after `close`.
+            except (
+                ssl.SSLZeroReturnError
+            ):  # After `close`, OpenSSL reports the end of the input in this way.
                 self._ended = True
                 break
         return b"".join(pieces)
@@ -215,7 +218,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._close_timer = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self.abort)
         self._paused = False
         with contextlib.suppress(ssl.SSLError):
-            self._decrypt(b"")  # OpenSSL would take unread input for an error.
+            self._decrypt(b"")  # OpenSSL would treat unread input as an error.
             self._tls.unwrap()
         self._tcp.write(self._outgoing.read())
         if self._ended or self._tcp.is_closing():

@@ -24,13 +24,13 @@ STATUS_METADATA = "grpc-status-details-bin"
 def receive_size_bytes_max(limits: Limits) -> int:
     """Returns the size of the largest message that is read; a message may hold many requests.
 
-    It is larger than the limit of a request, so that slightly too large requests are refused with our own error.
+    This size is larger than the limit of a request, so that slightly too large requests are refused with our own error.
     """
     return max(2 * limits.request_size_bytes_max, PIPELINE_MESSAGE_SIZE_BYTES_MIN)
 
 
 def send_size_bytes_max(limits: Limits) -> int:
-    """Returns the size of the largest message that is sent. The limits only count keys, so it is larger."""
+    """Returns the maximum size of a sent message. It exceeds the limits on replies, because those only count keys."""
     return max(4 * limits.txn_reply_size_bytes_max, 2 * limits.etcd_reply_size_bytes_max)
 
 

@@ -76,10 +76,10 @@ class _AioCall:
         await asyncio.shield(write)
 
     def expect_acknowledgements(self, timeout_s: float) -> None:
-        """Does nothing: grpcio keeps its sockets to itself, and checks clients with its PINGs."""
+        """Does nothing: grpcio does not expose its sockets, and checks clients with its PINGs."""
 
     def divert(self, lasts: Callable[[], bool]) -> None:
-        """Does nothing: grpcio keeps its connections to itself."""
+        """Does nothing: grpcio does not expose its connections."""
 
     async def stopping(self) -> RequestError:
         assert self._stopping is not None
@@ -93,7 +93,7 @@ class _AioCall:
 
 
 def _serialize(message: Message) -> bytes:
-    """Methods may return any object with this method, such as one whose encoded parts are shared by many responses."""
+    """Serializes any object that has `SerializeToString`, such as a response that shares encoded parts with others."""
     return message.SerializeToString()
 
 
@@ -133,7 +133,7 @@ class _RevocationCheck:
     def __init__(self, encryption: Encryption | None) -> None:
         self._encryption = encryption
         self._calls: dict[asyncio.Task[Any], grpc.aio.ServicerContext[Any, Any]] = {}
-        """The calls in progress that were not ended here."""
+        """The calls in progress that have not been cancelled because of a revocation."""
         self._following: asyncio.Task[None] | None = None
 
     @contextmanager
@@ -259,7 +259,7 @@ class GrpcAioServer:
     def __init__(
         self, services: Sequence[Service], limits: Limits, *, encryption: Encryption | None = None
     ) -> None:
-        """`encryption`: TLS for all connections; None: without TLS."""
+        """`encryption` has the TLS settings for all connections, or is None to serve without TLS."""
         self._encryption = encryption
         self._services = services
         self._server = grpc.aio.server(
@@ -339,7 +339,7 @@ class GrpcAioServer:
             async with asyncio.timeout(grace_s + STOP_EXCESS_S):
                 await self._stop(grace_s)
         except TimeoutError:
-            # Some methods ignore their cancellation. Nothing acknowledged depends on them.
+            # Some methods ignore their cancellation. Abandoning them is safe, as no acknowledged write depends on them.
             log.warning("some calls do not end; they are abandoned when the process exits")
 
     async def _stop(self, grace_s: float) -> None:

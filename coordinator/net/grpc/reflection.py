@@ -22,12 +22,12 @@ class Reflection:
     """Answers requests from the protobuf descriptors of this process."""
 
     def __init__(self, names: Iterable[str]) -> None:
-        """`names`: the services to list, besides this one."""
+        """`names` are the services to list, besides the reflection service itself."""
         self._names = sorted({*names, NAME})
         self._pool = descriptor_pool.Default()
 
     def services(self) -> tuple[Service, Service]:
-        """Returns the methods for a host, under both names."""
+        """Returns the reflection service for a gRPC server, in the versions v1alpha and v1."""
         method = Bidi(
             "ServerReflectionInfo",
             pb.ServerReflectionRequest,

@@ -10,7 +10,7 @@ from coordinator.net.http.listener import HttpListener
 
 
 def register_health(listener: HttpListener, not_ready: Callable[[], str]) -> None:
-    """Registers /livez and /readyz. `not_ready` returns why the node can't serve clients; empty: it can."""
+    """Registers /livez and /readyz. `not_ready` returns why the node can't serve clients, or "" if it can."""
 
     async def livez(request: web.Request) -> web.Response:
         return web.Response(text="ok\n")

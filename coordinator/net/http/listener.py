@@ -20,10 +20,10 @@ from coordinator.shares.fairness import Shares
 KEEP_ALIVE_S = 15.0
 """How long an idle connection stays open."""
 HEADER_SIZE_BYTES_MAX = 8 * 1024
-"""The size of the first line of a request, and of each of its headers."""
+"""The maximum size of the first line of a request, and of each of its headers."""
 
 STREAM_END_S = 0.5
-"""How long clients may take to read the end of endless responses."""
+"""How long clients may take to read the rest of streamed responses when the listener stops."""
 
 REFUSAL = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 """The response to a connection beyond the limit."""
@@ -34,7 +34,7 @@ log = structlog.get_logger()
 
 
 class _ForeignErrors(logging.Filter):
-    """Leaves out requests that are not HTTP: their sender gets an error, and could fill the log with them."""
+    """Keeps malformed requests out of the log. Their sender gets an error, and could otherwise flood the log."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         error = record.exc_info[1] if record.exc_info else None
@@ -46,7 +46,7 @@ class _ForeignErrors(logging.Filter):
 
 
 server_log = logging.getLogger("coordinator.net.http")
-"""For aiohttp's servers. Their own logger would quote malformed requests, including any token."""
+"""The logger for aiohttp's servers. Their own logger would quote malformed requests, including any token."""
 server_log.addFilter(_ForeignErrors())
 
 
@@ -65,37 +65,37 @@ class HttpListener:
         shares: Shares | None = None,
         setting: str = "http_connections_max",
     ) -> None:
-        """`request_timeout_s`: how long a client may take from connecting to its first request.
+        """`request_timeout_s` is how long a client may take from connecting to its first request.
 
-        `setting`: the name of `connections_max`.
+        `setting` is the name of the setting from which `connections_max` comes.
         """
         self._app = web.Application(client_max_size=body_size_bytes_max)
         self._by_router: Route
         self._only: Route | None = None
         """The handler of all requests, if there is one."""
         self.probes: dict[str, Route] = {}
-        """Handlers of GET by path, which come before all others."""
+        """The GET handlers of the health probes, by path. They take precedence over all other handlers."""
         self.closed: Callable[[web.Request], str] | None = None
-        """Returns why another request is refused; empty: it is served."""
+        """If set, returns why a request other than a probe is refused, or an empty string if it may be served."""
         self._connections_max = connections_max
         self.connections = Connections(shares or Shares(), connections_max, setting)
-        """By their transports."""
+        """The open connections, each represented by its transport."""
         self._request_timeout_s = request_timeout_s
         self._silent: dict[web.RequestHandler, asyncio.TimerHandle] = {}
         """Connections without a request so far, and the timers that close them."""
         self._runner: web.AppRunner | None = None
         self._endless: dict[asyncio.Task[Any] | None, bool] = {}
-        """The tasks of endless responses, and whether each still waits; False: it is ending."""
+        """Maps the task of each endless response to True while it waits for events, and to False once it is ending."""
         self._ended = asyncio.Event()
 
     @property
     def connection_count(self) -> int:
         """The number of open connections."""
-        # Not from aiohttp, which would copy the list of all connections for each new one.
+        # Asking aiohttp would copy its list of all connections each time a connection is accepted.
         return self.connections.count
 
     def transports(self) -> list[asyncio.Transport]:
-        """Returns those of the open connections."""
+        """Returns the transports of the open connections."""
         server = None if self._runner is None else self._runner.server
         found = [] if server is None else [each.transport for each in server.connections]
         return [transport for transport in found if transport is not None]
@@ -122,11 +122,11 @@ class HttpListener:
         await self._runner.setup()
         server = self._runner.server
         assert server is not None
-        # Middlewares would do the same, at several times the cost.
+        # Wrap aiohttp's request handler directly. Middlewares would do the same, at several times the cost.
         self._by_router, server.request_handler = server.request_handler, self._serve  # type: ignore[assignment]  # an application makes Requests
 
     def accept(self) -> asyncio.Protocol:
-        """Returns the protocol for a new connection; with too many connections, one that refuses it."""
+        """Returns the protocol for a new connection. At the limit, that protocol refuses the connection."""
         server = None if self._runner is None else self._runner.server
         if server is None:
             return _Refusal()
@@ -158,7 +158,7 @@ class HttpListener:
                 refusal = web.json_response({"error": why, "code": 503}, status=503)
                 refusal.force_close()
                 return refusal
-            # The router also answers `Expect`.
+            # A request with an `Expect` header always goes through the router, which answers that header.
             if self._only is None or hdrs.EXPECT in request.headers:
                 return await self._by_router(request)
             return await self._only(request)
@@ -170,7 +170,7 @@ class HttpListener:
             if isinstance(error, ConnectionError) and (
                 request.transport is None or request.transport.is_closing()
             ):
-                # The client is gone, so this is never sent. aiohttp would log an exception as an error.
+                # The client is gone, so this response is never sent. aiohttp would log an exception as an error.
                 return web.Response(status=503)
             log.exception("an HTTP request failed", path=request.path)
             return web.json_response({"error": "internal error", "code": 500}, status=500)
@@ -181,7 +181,7 @@ class HttpListener:
 
     @contextlib.contextmanager
     def until_stopped(self) -> Iterator[None]:
-        """Raises Stopping in the block when this listener stops: for endless responses."""
+        """Raises Stopping in the block when this listener stops. Endless responses run in such a block."""
         task = asyncio.current_task()
         assert task is not None
         cancelling = task.cancelling()
@@ -256,7 +256,7 @@ class _Refusal(asyncio.Protocol):
         self._excess = excess
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's transports.
         transport = cast("asyncio.Transport", transport)
         if self._excess is not None:
             report_closed(address_of(transport), self._excess)

@@ -1,6 +1,6 @@
 """Decides to which addresses the nodes may send webhooks: only to those in networks that the operator allows.
 
-Whoever may register a webhook chooses where a node connects to (a risk of SSRF). So allowing a large network such as
+A user who may register a webhook chooses where a node connects to (a risk of SSRF). So allowing a large network such as
 `10.0.0.0/8` or `0.0.0.0/0` does not allow the special addresses whose services trust every caller that can reach them.
 The operator has to allow those addresses explicitly.
 """
@@ -26,7 +26,7 @@ _RESTRICTED = tuple(
             "169.254.0.0/16",
             "169.254.169.254/32",
             "fe80::/10",
-            # The same services of Alibaba, Azure, Oracle, AWS, Google, Scaleway and others at other addresses.
+            # The metadata services of Alibaba, Azure, Oracle, AWS, Google, Scaleway and others at other addresses.
             "100.100.100.200/32",
             "168.63.129.16/32",
             "192.0.0.0/24",
@@ -35,11 +35,11 @@ _RESTRICTED = tuple(
             "fd00:c1::/32",
             "fd00:42::/32",
             "fd00:a9fe:a9fe::/48",
-            # Not a single machine, or reserved.
+            # Multicast and reserved addresses.
             "224.0.0.0/4",
             "240.0.0.0/4",
             "ff00::/8",
-            # Tunnels, whose addresses contain others.
+            # Teredo tunnels, whose addresses embed IPv4 addresses.
             "2001::/32",
         ),
     )
@@ -53,7 +53,7 @@ class WebhookNetworks:
     """The networks that webhooks may connect to."""
 
     def __init__(self, allowed: Sequence[str]) -> None:
-        """`allowed`: networks such as `10.0.0.0/8`; empty: none."""
+        """`allowed` lists networks such as `10.0.0.0/8`. If it is empty, no address is allowed."""
         self._allowed = [ipaddress.ip_network(network) for network in allowed]
 
     def admit(self, address: Address) -> bool:

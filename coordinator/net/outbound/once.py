@@ -12,11 +12,11 @@ import aiohttp
 async def send_once(
     request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
-    """A middleware for sessions. With it, a `ClientConnectorError` means that the request was not sent."""
+    """A middleware for aiohttp's sessions. With it, a `ClientConnectorError` means that the request was not sent."""
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:
         raise
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        # aiohttp repeats after these two, but not after their base class.
+        # aiohttp retries after these two exceptions, but not after their base class.
         raise aiohttp.ClientConnectionError(str(error)) from error

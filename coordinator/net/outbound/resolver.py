@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from typing import Protocol
 
 LOOKUPS_MAX = 32
-"""Host names that are looked up at the same time, each in a thread."""
+"""The maximum number of host names that are looked up at the same time, each in a thread."""
 
 ADDRESSES_MAX = 16
 """How many addresses of a host are tried."""
 
 EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS})
-"""Errors of a connection because this machine lacks resources, not because of the target."""
+"""The error numbers that mean that this machine lacks resources, and not that the target has failed."""
 
 
 class Unreachable(Exception):
@@ -52,7 +52,7 @@ class Address:
 
     @property
     def loopback(self) -> bool:
-        """Whether a connection to it ends at this machine's loopback, as also one to 0.0.0.0 does."""
+        """Whether the address leads to this machine's loopback interface. 0.0.0.0 does so too."""
         ip = ipaddress.ip_address(self.host.partition("%")[0])
         plain = getattr(ip, "ipv4_mapped", None) or ip
         return plain.is_loopback or plain.is_unspecified
@@ -63,7 +63,7 @@ class Address:
 
 
 class Networks(Protocol):
-    """Decides about addresses."""
+    """A policy that says which addresses a node may connect to."""
 
     def admit(self, address: Address) -> bool:
         """Returns whether the node may connect to an address."""
@@ -74,7 +74,7 @@ class AllowedNetworks:
     """The networks that checks may connect to."""
 
     def __init__(self, allowed: Sequence[str]) -> None:
-        """`allowed`: networks such as `10.0.0.0/8`; empty: all."""
+        """`allowed` lists networks such as `10.0.0.0/8`. If it is empty, all addresses are allowed."""
         self._allowed = [ipaddress.ip_network(network) for network in allowed]
 
     def admit(self, address: Address) -> bool:
@@ -100,10 +100,10 @@ def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
 
 
 class Resolver:
-    """Resolves hosts. A name that takes long to look up delays only those who need that name."""
+    """Resolves hosts. A name that takes long to look up delays only the callers that need that name."""
 
     def __init__(self, networks: Networks, purpose: str = "checks") -> None:
-        """`purpose`: for which the addresses are used; for messages."""
+        """`purpose` names the feature that uses the addresses, for error messages."""
         self._networks = networks
         self._purpose = purpose
         self._loop = asyncio.get_running_loop()
@@ -128,14 +128,14 @@ class Resolver:
         return admitted[:ADDRESSES_MAX]
 
     async def _resolve_name(self, host: str, port: int) -> list[Address]:
-        """Looks a name up, once for all who need it at the same time."""
+        """Looks up a host name. Concurrent callers share one look-up."""
         key = host, port
         lookup = self._under_way.get(key)
         if lookup is None:
             self._queued.add(key)
             lookup = self._under_way[key] = self._loop.create_task(self._look_up(host, port))
             lookup.add_done_callback(lambda _: self._forget(key))
-        # One who gives up does not cancel the look-up for the others.
+        # A caller that is cancelled must not cancel the look-up for the other callers.
         found = await asyncio.shield(lookup)
         if not found:
             raise Unreachable(f"there is no address for {host}")
@@ -167,7 +167,7 @@ class Resolver:
                 with contextlib.suppress(RuntimeError):
                     self._loop.call_soon_threadsafe(settle, found)
 
-            # A daemon thread, as those of an executor would delay a node that stops.
+            # Use a daemon thread, because an executor's threads would delay the node's exit.
             threading.Thread(target=ask, name="lookup", daemon=True).start()
             return await future
 

@@ -32,8 +32,8 @@ def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
         if (verify, http, legacy) not in _contexts:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if verify:
-                # The rules of `ssl.create_default_context` depend on Python's version. These are curl's: an authority
-                # needs no `keyUsage`, and may be an intermediate one.
+                # The rules of `ssl.create_default_context` depend on Python's version. So use curl's rules: a trusted
+                # CA needs no `keyUsage`, and may be an intermediate CA.
                 context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
                 context.load_default_certs()
             else:
@@ -47,9 +47,9 @@ def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
 
 
 def import_aiohttp_without_authorities() -> None:
-    """Keeps aiohttp from loading all authorities twice, which most nodes never use.
+    """Imports aiohttp without the system's CA certificates, which it would load twice and most nodes never use.
 
-    Its requests with TLS then need a `client_context`. Must be called before any thread starts.
+    aiohttp's requests with TLS then need a `client_context`. Must be called before any thread starts.
     """
     before = os.environ.get(AUTHORITIES_VARIABLE)
     os.environ[AUTHORITIES_VARIABLE] = os.devnull

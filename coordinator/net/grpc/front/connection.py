@@ -56,29 +56,27 @@ from coordinator_common.http2.messages import (
 from coordinator_common.http2.server import ServerConnection
 
 UNSENT_BYTES_MAX = 64 * 1024
-"""While more bytes of a stream wait for its window, its method has to wait."""
+"""A method can't send while more than this many bytes of its stream wait for the flow-control window."""
 FLUSH_BYTES = 128 * 1024
 """More output than this is written at once, not at the end of the event loop's turn."""
 READING_PAUSES_BYTES = 8 * MIB
-"""While a client that reads slowly has more than this left to read, nothing is read from it, so that it requests no
-more.
-"""
+"""While a client has more than this left to read, its input is not read, so that it can't request more."""
 UNREAD_BYTES_FACTOR = 4
-"""A connection with this many times `connection_unread_bytes_max` is ended without waiting."""
+"""A connection is aborted at once if its unread output exceeds this multiple of `connection_unread_bytes_max`."""
 PARSED_BYTES = 32 * 1024
-"""Input that is parsed in one step. While more than this waits, nothing is read."""
+"""How much input is parsed in one step. While more than this waits, nothing is read."""
 RESUMED_PER_TURN = 64
 """How many waiting methods are checked and resumed in one turn of the event loop."""
 SHARED_BYTES_MIN = 4 * 1024
 """Parts of messages from this size on are written without copying; joining smaller ones is cheaper."""
 UNFINISHED_BYTES_MAX = 64 * MIB
-"""Size of all incomplete messages of a connection."""
+"""The maximum total size of the incomplete messages of a connection."""
 KEEP_ALIVE_PING = b"are-you?"
 """Payload of the PING that checks whether a client is still there."""
 INPUT_PING = b"backlog?"
 """Payload of the PING that measures how long input waits: the answer comes behind all that the client has sent."""
 INPUT_WAIT_S_MAX = 1.0
-"""While input waits for longer, its calls are refused, which is much quicker than serving them."""
+"""While a connection's input waits longer than this, its calls are refused, which is much quicker than serving them."""
 GOAWAY_PING = b"leaving!"
 """Payload of the PING after the first GOAWAY: a client that answers it has read both, and opens no more streams."""
 
@@ -125,7 +123,10 @@ class FrontConnection(asyncio.Protocol):
         self.peer = peer_of(transport)
         self.peer_certificate = certificate_of(transport)
         self._user: str | None = None
-        """For whom the connection and its calls count; None: not known yet, empty: it needs no user."""
+        """The user who is charged for the connection and its calls.
+
+        It is None while the user is not known, and empty if no login is needed.
+        """
         self.calls: dict[int, FrontCall] = {}
         self.exchanges: dict[int, Exchange] = {}
         """Requests that are not gRPC."""
@@ -139,13 +140,13 @@ class FrontConnection(asyncio.Protocol):
         self._unparsed = bytearray()
         """Input that waits for its turn."""
         self._input_paused = False
-        """Whether nothing is read because of that."""
+        """Whether reading is paused because `_unparsed` is too large."""
         self._input_pinged_at = math.inf
-        """When `INPUT_PING` was sent, until its answer is parsed."""
+        """When `INPUT_PING` was sent, or infinity if no answer is outstanding."""
         self._input_late_until = -math.inf
-        """Until when input is parsed that arrived while the last of these answers was late."""
+        """Until this time, input counts as late, because it arrived while the answer to `INPUT_PING` was delayed."""
         self._urgent_id = 0
-        """That of its newest stream of keep-alives."""
+        """The id of this connection's newest keep-alive stream."""
 
         # Writing and flow control.
         self._flush_scheduled = False
@@ -172,13 +173,13 @@ class FrontConnection(asyncio.Protocol):
         self._finished_calls: dict[UnaryCall, asyncio.Future[Any]] = {}
         """Unary calls whose methods have finished, but whose replies were not made yet."""
         self._resuming_calls = False
-        """Whether the next one of `_finished_calls` is scheduled."""
+        """Whether the reply to the next call in `_finished_calls` is scheduled."""
         self._large_replies: dict[UnaryCall, LargeReply] = {}
         """Large replies to be made, one at a time."""
         self._making_reply = False
         """Whether a large reply is being made."""
 
-        # The end.
+        # Liveness and shutdown.
         self._liveness = LivenessMonitor(server.limits, server.timing, server.loop.time())
         self._closing = False
         self._goaway_read = False
@@ -219,8 +220,9 @@ class FrontConnection(asyncio.Protocol):
     def _is_parsed_at_once(self, data: bytes) -> bool:
         if len(data) > SMALL_BYTES_MAX:
             return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
-        # New calls cost much more than messages of open streams. But whatever waits holds up the keep-alives behind
-        # it, and a client closes the connection if its PING is not answered, which looks like a crash.
+        # In an overrun turn, defer only new calls, which cost much more than messages of open streams. Don't defer them
+        # on a connection with a keep-alive stream, because they would hold up the keep-alives behind them. Don't defer
+        # PINGs either: without an answer, the client closes the connection, which looks like a crash.
         cheap = len(data) > 3 and data[3] in (DATA, PING)
         return cheap or self._urgent_id in self.calls or not self.server.scheduler.is_overrun()
 
@@ -241,7 +243,7 @@ class FrontConnection(asyncio.Protocol):
                     self._parse_later()
                     return
         except Exception:
-            # As a transport does if `data_received` fails.
+            # Abort the connection, as a transport does if `data_received` fails.
             self.abort()
             raise
         unparsed.clear()
@@ -285,7 +287,7 @@ class FrontConnection(asyncio.Protocol):
         if self._waiting_for_window:
             self._resume_after_window()
         if not self._flush_scheduled and self.needs_flush():
-            # Not yet, but after the tasks of new calls have run, so that their responses leave in the same write.
+            # Flush only after the tasks of new calls have run, so that their responses leave in the same write.
             self.server.loop.call_soon(self.schedule_flush)
 
     def _input_ping_answered(self, now: float) -> None:
@@ -329,7 +331,7 @@ class FrontConnection(asyncio.Protocol):
 
     @property
     def user(self) -> str:
-        """Whose turns the work of this connection takes."""
+        """The user in whose scheduler queues this connection's work waits."""
         return self._user or ""
 
     def give_way(self) -> asyncio.Future[None]:
@@ -343,7 +345,7 @@ class FrontConnection(asyncio.Protocol):
     def divert(self, lasts: Callable[[], bool]) -> None:
         """See `DivertibleStream`."""
         self.server.diversions.add(address_of(self._transport), lasts)
-        # A server that stops has sent its GOAWAY, and a later one must not name a higher stream.
+        # A server that stops has sent its GOAWAY, and a later GOAWAY must not name a higher stream id.
         if not self.server.stopping.is_set():
             self.http2.shut_down()
             self.schedule_flush()
@@ -393,12 +395,12 @@ class FrontConnection(asyncio.Protocol):
             call.receive_end()
 
     def _count_call(self, call: FrontCall) -> bool:
-        """Counts a call for the user of this connection; returns False if that exceeded its share and ended it."""
+        """Counts a call for the connection's user. Ends the call and returns False if the user's share is used up."""
         users = self.server.users
         try:
             if self._user is None:
                 self._user = users.identify(self, call)
-            # Unary calls of anonymous clients are not limited, as all users log in with one.
+            # Unary calls of anonymous clients are not limited, because logging in is such a call.
             if self._user or (self._user is None and not call.route.unary):
                 users.calls.take(self._user or "")
                 call.holder = self._user or ""
@@ -408,7 +410,7 @@ class FrontConnection(asyncio.Protocol):
         return True
 
     def refuse(self, stream_id: int, refused: Refusal) -> None:
-        """Sends a response that is only headers to a request that reaches no method."""
+        """Refuses a request before it reaches a method, with a response that has only headers."""
         self.server.statistics.ended[refused.status] += 1
         self.http2.send_headers(stream_id, refused.block, True)
         self.schedule_flush()
@@ -637,7 +639,7 @@ class FrontConnection(asyncio.Protocol):
             self._abort_stalled()
 
     def _abort_stalled(self) -> None:
-        """Closes the connection of a client that does not read, without a reason, as it would not read that either."""
+        """Closes the connection of a client that does not read. No reason is sent, as the client would not read it."""
         if not self._transport.is_closing():
             self.server.statistics.connections_stalled += 1
             most = self.server.limits.connection_unread_bytes_max
@@ -653,7 +655,8 @@ class FrontConnection(asyncio.Protocol):
     def _read_on(self) -> None:
         """Reads from the transport again, unless another reason for the pause remains."""
         if self._reading and not self._input_paused and not self._transport.is_closing():
-            # asyncio reads in the context of this call, which may be that of another client (`rpc.CLIENT`).
+            # Use an empty context. asyncio keeps the caller's context for later reads, and that context may belong to
+            # another client (`rpc.CLIENT`).
             Context().run(self._transport.resume_reading)
 
     # --- streams that wait until they may send --------------------------------------------------------
@@ -674,7 +677,8 @@ class FrontConnection(asyncio.Protocol):
             self._waiting_for_transport[stream] = None
         else:
             self._waiting_for_window[stream] = None
-            # When this stream's data has left, `unsent_total` may be back at the value of the last check.
+            # Force a new check, because when this stream's data has been sent, `unsent_total` may be back at the value
+            # of the last check.
             self._checked_unsent_total = None
         await writable.wait()
 
@@ -718,7 +722,8 @@ class FrontConnection(asyncio.Protocol):
     def check(self, now: float) -> None:
         """Checks periodically that the client is still there, reads, and completes its requests."""
         if self._waiting_for_window:
-            # If some windows opened by as much as others were used, `unsent_total` is unchanged.
+            # Recheck all waiting streams. If some windows opened by as much as others were used, `unsent_total` is
+            # unchanged.
             self._unchecked_streams = len(self._waiting_for_window)
             self.schedule_flush()
         verdict = self._liveness.check(
@@ -734,7 +739,7 @@ class FrontConnection(asyncio.Protocol):
         elif verdict is Verdict.SILENT:
             self.server.statistics.connections_silent += 1
             for call in self.calls.values():
-                # The client may only be paused.
+                # The client may merely be paused, so tell the method that the server has ended the call.
                 if type(call) is StreamCall and call.task is not None:
                     call.task.cancel(ENDED_BY_SERVER)
             self._transport.abort()
@@ -760,7 +765,7 @@ class FrontConnection(asyncio.Protocol):
     def shut_down(self) -> None:
         """Asks the client to make new calls elsewhere, and ends streams of messages that do not end by themselves.
 
-        Unary calls that the client makes before it reads that are served (RFC 9113, section 6.8).
+        Unary calls that the client makes before it has read the GOAWAY are still served (RFC 9113, section 6.8).
         """
         self.http2.shut_down()
         self.http2.ping(GOAWAY_PING)
@@ -774,8 +779,8 @@ class FrontConnection(asyncio.Protocol):
     def close_if_idle(self, now: float, overdue: bool) -> None:
         """Closes the connection if its client has read the GOAWAY and no call is in progress.
 
-        `overdue`: whether to wait no longer for clients that have not read it. One that still has calls in progress is
-        informed which stream is the last that is served, so that it may repeat later ones elsewhere.
+        With `overdue`, the server no longer waits for the client to read the GOAWAY. If calls are still in progress,
+        the client is told the last stream that will be served, so that it may retry later streams elsewhere.
         """
         if self._closing:
             self.check(now)
@@ -813,7 +818,7 @@ class FrontConnection(asyncio.Protocol):
             else:
                 self._transport.close()
         except OSError:
-            # The client has already closed it.
+            # The client has already closed the connection.
             self._transport.abort()
 
 
@@ -847,7 +852,7 @@ class FrontCall:
         """When the client stops waiting, in event loop time."""
         self.slot = 0
         self.holder: str | None = None
-        """The user for whom it counts; None: it does not count."""
+        """The user whose share this call counts against, or None if the call is not counted."""
         self.task: asyncio.Future[Any] | None = None
         """The running method, or the future that it waits for; it is cancelled if the call ends early."""
         self.request_ended = False
@@ -957,7 +962,8 @@ class UnaryCall(FrontCall):
         connection = self.connection
         connection.calls_without_message -= 1
         scheduler = connection.server.scheduler
-        # A large message has waited for its turn as input, and no limit would count its memory here.
+        # A large message begins at once. It has already waited in the input queue, and no limit would cover its memory
+        # if it waited again here.
         if scheduler.has_time() or len(message) > SMALL_BYTES_MAX:
             self._begin(message)
         else:
@@ -1061,7 +1067,7 @@ class StreamCall(FrontCall):
     ) -> None:
         super().__init__(connection, stream_id, headers, route)
         self._messages: deque[bytes] | None = None
-        """None instead of an empty queue, which would take more memory than the rest of an idle stream."""
+        """The received messages, or None. An empty queue would take more memory than the rest of an idle stream."""
         self._message_arrived: asyncio.Future[None] | None = None
         self._unreturned = 0
         """Received bytes that were not returned to the client's windows yet."""
@@ -1170,8 +1176,8 @@ class StreamCall(FrontCall):
         except RequestError as error:
             connection.end(self, status_of_error(error))
         except asyncio.CancelledError as cancelled:
-            # The frame of a TaskGroup refers to this error. With that cycle, all of each stream would be left to the
-            # garbage collector, which stops the loop for as long as it takes to free thousands.
+            # Break the reference cycle through a TaskGroup's frame, which refers to this error. Otherwise only the
+            # garbage collector could free the streams, and freeing thousands of them would stall the loop.
             cancelled.__traceback__ = None
             connection.end(self, CANCELLED)
         except BaseExceptionGroup as group:

@@ -8,11 +8,11 @@ import math
 from typing import Protocol
 
 SLOT_S = 0.01
-"""Deadlines are grouped into slots of this width, and pass at the end of their slot."""
+"""Deadlines are grouped into slots of this width, and expire at the end of their slot."""
 DISTANT_S = 7 * 86_400.0
-"""Later deadlines pass after this time; no call lasts that long."""
+"""Timeouts are capped at this time, which is longer than any call lasts."""
 EMPTIED_MAX = 4_096
-"""After this many slots became empty before they passed, all empty slots are removed."""
+"""After this many slots became empty before their time, all empty slots are removed."""
 
 
 class CallWithDeadline(Protocol):
@@ -26,7 +26,7 @@ class CallWithDeadline(Protocol):
 
 
 class Deadlines:
-    """Calls by deadline."""
+    """Tracks the deadlines of calls, and ends each call whose deadline has passed."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -38,7 +38,7 @@ class Deadlines:
         self._emptied = 0
 
     def add(self, call: CallWithDeadline, deadline: float) -> None:
-        """Adds a call; `deadline`: event loop time."""
+        """Adds a call. `deadline` is a time on the event loop's clock."""
         slot = math.ceil(min(deadline, self._loop.time() + DISTANT_S) / SLOT_S)
         call.slot = slot
         calls = self._slots.get(slot)
@@ -51,7 +51,7 @@ class Deadlines:
             calls[call] = None
 
     def remove(self, call: CallWithDeadline) -> None:
-        """Removes a call that has ended. Its slot remains until it passes, as most slots are shared by many calls."""
+        """Removes a call that has ended. Its slot remains until it is due, as most slots are shared by many calls."""
         calls = self._slots.get(call.slot)
         if calls is not None:
             calls.pop(call, None)

@@ -8,13 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable
 
 GREETING_DELAY_S = 0.6
-"""gRPC tries one more address every 0.25 s, so it gets past two such servers. Our library waits for 0.7 s or more."""
+"""How long the server delays its HTTP/2 greeting to a diverted host.
+
+gRPC tries one more address every 0.25 s, so this delay lets a client skip two diverting servers. Our client library
+waits for 0.7 s or more, so it can still connect.
+"""
 HOSTS_MAX = 10_000
-"""Beyond it, the host that was diverted longest ago is forgotten."""
+"""The maximum number of diverted hosts. Beyond it, the host that was diverted longest ago is forgotten."""
 
 
 class Diversions:
-    """New HTTP/2 connections of these hosts are greeted late."""
+    """The hosts whose new HTTP/2 connections get the server's greeting only after a delay."""
 
     def __init__(self) -> None:
         self._hosts: dict[str, Callable[[], bool]] = {}

@@ -22,23 +22,23 @@ from coordinator_common.http2.server import ServerConnection
 
 LAST_CHUNK = b"0\r\n\r\n"
 SIZE_BYTES_MAX = 1 << 62
-"""Stands for content whose length is not announced."""
+"""The length that is assumed for content whose real length is not announced."""
 
 _TARGET = re.compile(rb"/[^\0-\x20\x7f]*|\*")
-"""A path with a space would end there in HTTP/1, and the rest would be read as something else."""
+"""The paths that HTTP/1 can carry. A space would end the path, and the rest of the path would be misread."""
 _HOP = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"te", b"transfer-encoding", b"upgrade"}
 )
-"""Fields about one connection, which are not forwarded to another."""
+"""The hop-by-hop header fields, which are not forwarded."""
 _REWRITTEN = _HOP | {b"content-length", b"cookie", b"host"}
 _WITHOUT_CONTENT = (204, 304)
 
 
 def request_head(fields: Sequence[Field], content_length: int, ended: bool) -> bytes | None:
-    """Returns the headers of a request that is the only one on its connection; None if HTTP/1 can't express them.
+    """Returns the HTTP/1 head of a request, with `connection: close`, or None if HTTP/1 can't express its path.
 
-    `fields`: already checked by HTTP/2, so without line breaks; `content_length`: -1 if it is unknown, and the content
-    is sent in chunks; `ended`: whether there is no content.
+    The HTTP/2 layer has validated `fields`, so they contain no line breaks. `content_length` is -1 if the length is
+    unknown; the content is then sent in chunks. `ended` means that the request has no content.
     """
     named = dict(reversed(fields))
     target = named.get(b":path", b"")
@@ -84,7 +84,7 @@ class ResponseReader:
         """Remaining bytes of the content, or of the current chunk."""
 
     def feed(self, piece: bytes) -> list[tuple[Field, ...] | bytes]:
-        """Returns new headers, as HTTP/2 has them, and content. Raises ValueError if this is not HTTP."""
+        """Returns the newly parsed headers (in HTTP/2 form) and content. Raises ValueError if the input is not HTTP."""
         self._buffer += piece
         found: list[tuple[Field, ...] | bytes] = []
         while not self.over:
@@ -185,7 +185,7 @@ class Exchange(asyncio.Transport):
     def __init__(
         self, connection: ClientConnection, transport: asyncio.Transport, event: Headers
     ) -> None:
-        """`transport`: of the client's connection, for information about the client."""
+        """`transport` belongs to the client's connection, and provides information about the client."""
         super().__init__()
         self.stream_id = event.stream_id
         self.writable: asyncio.Event | None = None
@@ -193,7 +193,7 @@ class Exchange(asyncio.Transport):
         self._transport = transport
         self._loop = connection.server.loop
         self._protocol: asyncio.Protocol | None = None
-        """The HTTP server's side; None before the start, and after the server was informed of the end."""
+        """The HTTP server's protocol. It is None before the start, and after the server was informed of the end."""
         fields, length = event.block.fields, event.block.content_length
         self._head = request_head(fields, length, event.ended)
         self._chunked = length < 0
@@ -209,7 +209,7 @@ class Exchange(asyncio.Transport):
         self._last_chunk_due = False
         """Whether the end of the chunked content is still to be forwarded."""
         self._pause: asyncio.Task[None] | None = None
-        """Runs while the server must not write."""
+        """The task that waits until the HTTP server may write again. It is None while writing is not paused."""
 
     def begin(self, http1: Http1Factory) -> None:
         """Starts the request on the HTTP server, or refuses it."""
@@ -264,7 +264,7 @@ class Exchange(asyncio.Transport):
     def resume_reading(self) -> None:
         if not self._reading:
             self._reading = True
-            # Not at once: the caller may be in the middle of reading.
+            # Forward later, because the caller may be in the middle of reading.
             self._loop.call_soon(self._forward_received)
 
     def is_reading(self) -> bool:
@@ -310,7 +310,8 @@ class Exchange(asyncio.Transport):
         self._connection.http2.send_data(self.stream_id, b"", True)
         self._remove()
         if self._received or not self._ended:
-            # The server would wait for the rest of the request. Otherwise it closes the connection itself.
+            # Disconnect the HTTP server, which would wait for the rest of the request. After a complete request, it
+            # closes the connection itself.
             self._disconnect()
 
     def shut_down(self) -> None:
@@ -358,7 +359,7 @@ class Exchange(asyncio.Transport):
         self.end()
 
     def abort(self) -> None:
-        """Handles a server that gives up."""
+        """Ends the exchange because the HTTP server has aborted its connection."""
         self.end()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:

@@ -15,11 +15,11 @@ class Verdict(enum.Enum):
     """What to do with a connection."""
 
     FINE = enum.auto()
-    """Nothing."""
+    """Leave the connection as it is."""
     PING = enum.auto()
     """Send a PING, to check that the client is still there."""
     SILENT = enum.auto()
-    """The client did not begin in time, or did not answer: close the connection."""
+    """The client did not send its SETTINGS in time, or did not answer a PING: close the connection."""
     STALLED = enum.auto()
     """The client does not read: close the connection."""
     LINGERS = enum.auto()
@@ -58,9 +58,9 @@ class LivenessMonitor:
     ) -> Verdict:
         """Returns what to do now. To be called about once a second.
 
-        `backlog`: bytes that the client has not read yet; `settings_received`: whether the client has begun; `reading`:
-        whether its input is read, which is paused while the backlog is large; `closing`: whether the server has closed
-        the connection.
+        `backlog` is the number of bytes that the client has not read yet. `settings_received` says whether the client's
+        first SETTINGS frame has arrived. `reading` is False while reading is paused because of a large backlog.
+        `closing` says whether the server has closed the connection.
         """
         advances, self._backlog = backlog < self._backlog, backlog
         if closing:

@@ -22,13 +22,13 @@ class Statistics:
     connections_open: int = 0
     connections_accepted: int = 0
     connections_refused: int = 0
-    """Closed because of the limit of connections."""
+    """The number of connections closed because of `connections_max`."""
     connections_handed_on: int = 0
     """HTTP/1 connections, handed over to the HTTP/1 server."""
     connections_silent: int = 0
-    """Closed because the client did not begin in time, or did not answer a PING."""
+    """The number of connections closed because the client was too slow to send its greeting or answer a PING."""
     connections_stalled: int = 0
-    """Closed because the client did not read."""
+    """The number of connections closed because the client did not read."""
     calls_open: int = 0
     ended: list[int] = field(default_factory=lambda: [0] * STATUSES)
     """Calls that ended, by status code."""
@@ -50,28 +50,34 @@ class FrontCollector(Collector):
         """Yields all metrics with their current values."""
         statistics = self._statistics
         for name, text, value in (
-            ("connections_open", "Connections of clients.", statistics.connections_open),
-            ("calls_open", "Calls in progress, including streams.", statistics.calls_open),
+            (
+                "connections_open",
+                "Open connections to the gRPC server.",
+                statistics.connections_open,
+            ),
+            ("calls_open", "gRPC calls in progress, including streams.", statistics.calls_open),
         ):
             yield GaugeMetricFamily(PREFIX + name, text, value=float(value))
         connections = CounterMetricFamily(
             PREFIX + "connections",
-            "Connections by `fate`: all `accepted`; those `refused` because of the limit, `handed_on` to the HTTP/1 "
-            "server, or closed because the client was `silent` or `stalled` by not reading.",
+            "Connections to the client port, by `fate`. `accepted` counts all connections. Of these, `refused` "
+            "exceeded `connections_max`, `handed_on` were passed to the HTTP/1 server, `silent` were closed because "
+            "the client did not respond, and `stalled` were closed because the client did not read.",
             labels=["fate"],
         )
         for fate in ("accepted", "refused", "handed_on", "silent", "stalled"):
             connections.add_metric([fate], getattr(statistics, f"connections_{fate}"))
         yield connections
         calls = CounterMetricFamily(
-            PREFIX + "calls", "Calls that ended, by `grpc_code`.", labels=["grpc_code"]
+            PREFIX + "calls", "Finished gRPC calls, by `grpc_code`.", labels=["grpc_code"]
         )
         for code, name in STATUS_NAMES.items():
             calls.add_metric([name], statistics.ended[code])
         yield calls
         abuse = CounterMetricFamily(
             PREFIX + "http2_events",
-            "Behaviour of HTTP/2 clients that is only frequent if they are broken or hostile, by `kind`.",
+            "Protocol violations and other unusual actions of HTTP/2 clients, by `kind`. A high rate indicates a "
+            "broken or hostile client.",
             labels=["kind"],
         )
         for kind, count in statistics.abuse.totals.items():

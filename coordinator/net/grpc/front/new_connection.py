@@ -76,7 +76,7 @@ class NewConnection(asyncio.Protocol):
 
     @property
     def transport(self) -> asyncio.Transport | None:
-        """None during the TLS handshake, which has a timeout of its own."""
+        """The transport, or None during the TLS handshake, which has a timeout of its own."""
         return self._transport
 
     @property
@@ -85,7 +85,7 @@ class NewConnection(asyncio.Protocol):
         return self._transport is not None
 
     def register(self) -> bool:
-        """Counts the connection towards the limit, before any handshake; returns False if that is reached."""
+        """Counts the connection towards the limit, before any handshake; returns False if the limit is reached."""
         server, statistics = self._server, self._server.statistics
         statistics.connections_accepted += 1
         full = len(server.connections) >= server.limits.connections_max
@@ -96,7 +96,7 @@ class NewConnection(asyncio.Protocol):
         return True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are no subclasses of asyncio's.
+        # uvloop's transports are not subclasses of asyncio's transports.
         self._transport = transport = cast("asyncio.Transport", transport)
         self._connected_at = self._server.loop.time()
         if self._server.closed:
@@ -163,7 +163,7 @@ class NewConnection(asyncio.Protocol):
         self._server.remove_connection(self)
 
     def check(self, now: float) -> None:
-        """Closes the connection if its client has not sent enough in time."""
+        """Closes the connection if its client has not shown its protocol within `client_greeting_ms`."""
         if (
             self._transport is not None
             and now - self._connected_at > self._server.timing.client_greeting_ms / 1000
@@ -180,7 +180,7 @@ class NewConnection(asyncio.Protocol):
             self.abort()
 
     def end_calls(self) -> None:
-        """Does nothing, as there are none."""
+        """Does nothing, because the client has no calls yet."""
 
     def abort(self) -> None:
         """Closes the connection at once."""

@@ -25,7 +25,7 @@ WINDOW_BITS = {b"deflate": 15, b"gzip": 31}
 RESERVED = frozenset(
     {b"te", b"content-type", b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
-"""Fields of the protocol itself, which are no metadata for methods."""
+"""Fields of the protocol itself, which are not passed to methods as metadata."""
 
 WRONG_METHOD = http_refusal(
     405, Status.INTERNAL, "calls of gRPC are POST requests", (b"allow", b"POST")
@@ -49,9 +49,9 @@ class Route:
         """The queue in which a call waits to begin."""
         self.call: Callable[..., Any] = method.call
         self.parts = split_method(cast("Callable[..., Any]", method.call))
-        """Of a unary method."""
+        """The method as a `SplitMethod`. Only unary calls use it."""
         self.select = method.call.select if isinstance(method.call, PerCaller) else None
-        """Returns the parts for the caller, if they depend on it."""
+        """Returns the `SplitMethod` for a caller. It is None if the method is the same for all callers."""
         self.parse: Callable[[bytes], Any] = method.request.FromString
 
 
@@ -68,7 +68,7 @@ def routes_of(services: Sequence[Service]) -> Routes:
 
 
 class RequestHeaders:
-    """The parsed headers of a call. A `refusal` is the whole response; the other fields are then meaningless."""
+    """The parsed headers of a call. If `refusal` is set, it is the whole response, and other fields may be unset."""
 
     __slots__ = (
         "_fields",
@@ -119,7 +119,7 @@ class RequestHeaders:
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """The client's metadata, without binary entries; of several with one name, the last."""
+        """The client's metadata, without binary entries. If a name is repeated, its last value is used."""
         if self._metadata is None:
             self._metadata = MappingProxyType(
                 {

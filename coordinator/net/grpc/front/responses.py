@@ -1,7 +1,6 @@
-"""Header blocks of gRPC responses. Those that nearly all calls share are encoded once.
+"""Header blocks of gRPC responses. The blocks that nearly all calls share are encoded once.
 
-The fields are those of the protocol document "gRPC over HTTP2". No block uses a dynamic table, so any client can read
-it.
+The fields follow the protocol document "gRPC over HTTP2". No block uses a dynamic table, so any client can read it.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ _CALL: Fields = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _PRINTABLE = frozenset(range(0x20, 0x7F)) - {ord("%")}
 
 HEADERS = encode_block(_CALL)
-"""Sent before the first message of a response."""
+"""The header block that is sent before the first message of a response."""
 OK_TRAILERS = encode_block(((b"grpc-status", b"0"),))
 OK_TRAILERS_ONLY = encode_block((*_CALL, (b"grpc-status", b"0")))
 
@@ -42,7 +41,7 @@ class FinalStatus:
     __slots__ = ("_fields", "code")
 
     def __init__(self, code: int, message: str = "", details: bytes = b"") -> None:
-        """`details`: a serialized `google.rpc.Status`."""
+        """`details` is a serialized `google.rpc.Status`."""
         self.code = code
         fields = [(b"grpc-status", b"%d" % code)]
         if message:

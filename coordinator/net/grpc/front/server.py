@@ -31,7 +31,10 @@ CHECK_INTERVAL_S = 1.0
 """How often all connections are checked for silent and slow clients."""
 CHECKED_AT_ONCE = 250
 CHECK_STEPS_MAX = 16
-"""More connections are checked in several steps, four in each interval, up to this many steps."""
+"""The maximum number of steps in which connections are checked, if there are more than `CHECKED_AT_ONCE`.
+
+Four steps run in each `CHECK_INTERVAL_S`.
+"""
 GOAWAY_SHARE = 0.5
 """Share of the grace period in which clients may confirm the GOAWAY."""
 
@@ -51,10 +54,10 @@ class FrontServer:
         http1: Http1Factory | None = None,
         users: Users | None = None,
     ) -> None:
-        """`encryption`: TLS for all connections; None: without TLS.
+        """`encryption` has the TLS settings for all connections, or is None to serve without TLS.
 
-        `http1`: creates a protocol for each HTTP/1 connection, and for each HTTP/2 request that is not gRPC; None:
-        these are refused. `users`: shares connections and calls between users; None: there are no users.
+        `http1` creates a protocol for each HTTP/1 connection, and for each HTTP/2 request that is not gRPC. Without
+        `http1`, both are refused. `users`, if given, applies the fair-share limits to connections and calls.
         """
         self.statistics = Statistics()
         self._services = services
@@ -141,7 +144,7 @@ class FrontServer:
         return state
 
     def backlog(self) -> int:
-        """Returns how many connections wait to be accepted or for a handshake; the maximum while some are refused."""
+        """Returns how many connections wait to be accepted or for a handshake, or `BACKLOG` while shedding load."""
         state = self._state
         if state and any(
             state.loop.time() - each.refused_at < STANDING_S for each in self._acceptors
@@ -151,7 +154,7 @@ class FrontServer:
         return handshakes + sum(map(waiting_connections, self._listening or self._sockets))
 
     def _check_connections(self) -> None:
-        """Checks all connections; repeats itself."""
+        """Checks all connections, and schedules the next round of checks."""
         assert self._state is not None
         connections = list(self._state.connections)
         size = max(CHECKED_AT_ONCE, math.ceil(len(connections) / CHECK_STEPS_MAX))
@@ -192,9 +195,9 @@ class FrontServer:
     async def stop(self, grace_s: float) -> None:
         """Accepts no more connections, lets calls in progress finish for `grace_s`, then ends them. Idempotent.
 
-        Clients are asked at once to make new calls elsewhere. Calls that they make before they read that are served,
-        and a connection is closed when its client has read it and has all its responses. So no call is refused that a
-        client must not repeat.
+        A GOAWAY at once asks clients to make new calls elsewhere. Calls that they make before they read it are still
+        served. A connection is closed when its client has read the GOAWAY and has all its responses. So the server
+        refuses no call that would be unsafe to retry.
         """
         for bound in self._sockets:
             bound.close()
@@ -215,7 +218,7 @@ class FrontServer:
             acceptor.close()
         await state.drain(ends_at - (1 - GOAWAY_SHARE) * grace_s, ends_at)
         if not await state.end_calls(ends_at + STOP_EXCESS_S):
-            # Some methods ignore their cancellation. Nothing acknowledged depends on them.
+            # Some methods ignore their cancellation. Abandoning them is safe, as no acknowledged write depends on them.
             log.warning("some calls do not end; they are abandoned when the process exits")
         # Clients may still have to read the last responses.
         await state.drain(ends_at, ends_at + STOP_EXCESS_S)

@@ -34,13 +34,13 @@ DRAIN_INTERVAL_S = 0.02
 CANCELLED_PER_TURN = 64
 """How many methods are cancelled in one turn of the event loop."""
 EXTRA_STREAMS = 1_000
-"""HTTP/2 streams of a connection beyond the limit of calls, so that excess calls can be refused with a status."""
+"""How many streams a connection may open beyond `streams_max`, so that excess calls can be refused with a status."""
 RESETS_PER_S, RESETS_BURST_MIN = 500, 5_000
-"""How many streams a client may reset over time, and at once."""
+"""How many streams a client may reset per second, and in a burst."""
 STREAM_WINDOW_BYTES = 1 * MIB
 CONNECTION_WINDOW_BYTES = 16 * MIB
 UNREAD_BYTES_MAX = 16 * MIB
-"""Received content of a connection that its methods have not read yet; with more, the client has to wait."""
+"""The limit on a connection's received data that methods have not read yet. Above it, the client has to wait."""
 
 
 log = structlog.get_logger()
@@ -54,7 +54,7 @@ class Flushable(Protocol):
         ...
 
     def abort(self) -> None:
-        """Ends it at once."""
+        """Closes the connection at once."""
         ...
 
 
@@ -63,11 +63,11 @@ class OpenConnection(Protocol):
 
     @property
     def transport(self) -> asyncio.Transport | None:
-        """None during the TLS handshake."""
+        """The transport, or None during the TLS handshake."""
         ...
 
     def check(self, now: float) -> None:
-        """Closes the connection if its client is silent or too slow; `now`: event loop time."""
+        """Closes the connection if its client is silent or too slow. `now` is the event loop's time."""
         ...
 
     def shut_down(self) -> None:
@@ -75,7 +75,7 @@ class OpenConnection(Protocol):
         ...
 
     def close_if_idle(self, now: float, overdue: bool) -> None:
-        """Closes the connection if no call is in progress and its client knows that, or had enough time (`overdue`)."""
+        """Closes the connection if no call is in progress and its client has read the GOAWAY or is `overdue`."""
         ...
 
     def end_calls(self) -> None:
@@ -83,12 +83,12 @@ class OpenConnection(Protocol):
         ...
 
     def abort(self) -> None:
-        """Ends it at once."""
+        """Closes the connection at once."""
         ...
 
 
 class FlushQueue:
-    """Connections with output, which is written once for each at the end of the event loop's turn."""
+    """The connections that have output. Each is flushed once, at the end of the event loop's turn."""
 
     __slots__ = ("_connections", "_loop")
 
@@ -127,7 +127,7 @@ def http2_limits(limits: Limits) -> Http2Limits:
 
 
 class ServerState:
-    """Shared by all connections of a server."""
+    """The state that all connections of a server share."""
 
     def __init__(
         self,
@@ -139,7 +139,7 @@ class ServerState:
         http1: Http1Factory | None = None,
         users: Users | None = None,
     ) -> None:
-        """`http1`: serves requests that are not gRPC; None: they are refused."""
+        """`http1` serves the requests that are not gRPC. If it is None, they are refused."""
         self.users = users or Users(limits)
         self.loop = loop
         self.scheduler = current_scheduler()
@@ -206,7 +206,7 @@ class ServerState:
     async def drain(self, overdue_at: float, until: float) -> None:
         """Closes connections as their calls end; returns when none is left, or at `until`, in event loop time.
 
-        `overdue_at`: from then on, connections are also closed if their client has not confirmed the GOAWAY.
+        From the time `overdue_at` on, connections are also closed if their client has not confirmed the GOAWAY.
         """
         while True:
             now = self.loop.time()

@@ -22,7 +22,7 @@ class Calling(Connection, Protocol):
 
     @property
     def calls(self) -> Sized:
-        """Those in progress."""
+        """The calls in progress."""
         ...
 
 
@@ -44,9 +44,10 @@ class Users:
         """Connections without a login that may have calls."""
 
     def identify(self, connection: Calling, call: Call) -> str | None:
-        """Returns the user of a new call on a connection without one: empty if it needs none, None if anonymous.
+        """Returns the user of a new call on a connection that has no user yet.
 
-        Raises RequestError if the user holds its share of the connections.
+        Returns an empty string if no login is needed, and None if the caller lacks a login. Raises RequestError if the
+        user's share of the connections is used up.
         """
         self._anonymous[connection] = connection
         try:
@@ -66,7 +67,7 @@ class Users:
     def make_room_for_call(self, caller: Calling) -> bool:
         """Closes the oldest connection without a login that has calls; returns whether there was one.
 
-        `caller` is not closed, and gets no room if it is that connection.
+        If that connection is `caller` itself, nothing is closed, and the result is False.
         """
         while self._anonymous:
             oldest = next(iter(self._anonymous.values()))
