@@ -8,11 +8,11 @@ from collections.abc import Container
 
 
 class FairQueue:
-    """Tasks that wait for their turn: those of one user in order, and the users in rotation."""
+    """A queue of waiting tasks. Users are served round-robin, and each user's tasks are served in order."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
-        """The user who is next comes first."""
+        """The waiting tasks by user, in the order in which the users will be served."""
 
     def __bool__(self) -> bool:
         return bool(self._waiting)
@@ -24,7 +24,7 @@ class FairQueue:
         return turn
 
     def wake(self, but: Container[str] = ()) -> str | None:
-        """Gives the turn to the next task of a user who is not in `but`. Returns that user; None: nobody waits."""
+        """Wakes the next task of a user who is not in `but`. Returns that user, or None if no such task waits."""
         while (user := next((each for each in self._waiting if each not in but), None)) is not None:
             turns = self._waiting.pop(user)
             while turns and turns[0].done():

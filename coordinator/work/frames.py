@@ -18,11 +18,11 @@ class Job(msgspec.Struct, array_like=True):
 
 
 class Answer(msgspec.Struct, array_like=True):
-    """How a job has ended."""
+    """The outcome of a job."""
 
     result: msgspec.Raw
     error: tuple[int, str, str, dict[str, str]] | None
-    """The arguments of a RequestError."""
+    """The arguments of the RequestError that the job raised, or None if it succeeded."""
     last: bool
     """Whether the process should be replaced, to free its memory."""
 
@@ -35,7 +35,7 @@ def write_frame(stream: IO[bytes], content: bytes) -> None:
 
 
 def read_frame(stream: IO[bytes]) -> bytes | None:
-    """Returns one message; None at the end."""
+    """Returns one message, or None at the end of the stream."""
     size = stream.read(4)
     if len(size) < 4:
         return None

@@ -24,6 +24,6 @@ _trim = _find_trim()
 
 
 def return_freed_memory() -> None:
-    """Returns what was freed; takes about 4 ms for 10 MiB, during which other threads run."""
+    """Releases freed memory to the system. This takes about 4 ms for 10 MiB, during which other threads can run."""
     if _trim is not None:
         _trim(0)

@@ -12,31 +12,31 @@ from itertools import islice
 from typing import Any, Generic, TypeVar
 
 TURN_SESSIONS = 1_000
-"""The work of one turn. Looking at a session takes about 5 µs."""
+"""The budget for one turn of the event loop, as a number of sessions. Looking at a session takes about 5 µs."""
 PART_SESSIONS = 250
-"""Sessions that a job handles without a pause, if it has a fixed cost for each part."""
+"""The number of sessions in a batch, for jobs that have a fixed cost per batch. A job pauses only between batches."""
 FREED_PER_SESSION = 10
-"""Freeing this many entries counts as looking at one session."""
+"""Freeing this many entries of a container uses as much of the budget as looking at one session."""
 
 RECHECK_SESSIONS = 10
-"""A recheck counts as looking at so many sessions, as it may end a stream or a connection."""
+"""The cost of a recheck, as a number of sessions. It is high because a recheck may end a stream or a connection."""
 
 Job = Iterator[int]
-"""Yields wherever it may pause: how many sessions it has looked at since the last time."""
+"""A job yields wherever it may pause. It yields the number of sessions that it has handled since its last yield."""
 
 ItemT = TypeVar("ItemT")
 
 
 class Jobs:
-    """Runs jobs in order. A job begins at once if none waits, and if this turn of the loop has had little work."""
+    """Runs jobs in order. A job begins at once if no other job waits and this turn of the loop has budget left."""
 
     def __init__(self, shares: int = 1) -> None:
-        """`shares`: how many times the usual work it may do in a turn."""
+        """`shares` is the budget for one turn of the loop, as a multiple of `TURN_SESSIONS`."""
         self._done_max = shares * TURN_SESSIONS
         self._loop = asyncio.get_running_loop()
         self._jobs: deque[Job] = deque()
         self._done = 0
-        """The work of this turn."""
+        """The work done in this turn of the loop, as a number of sessions."""
         self._running = self._scheduled = False
 
     def add(self, job: Job) -> None:
@@ -65,7 +65,7 @@ class Jobs:
             await done.wait()
 
     def free(self, *containers: dict[Any, Any] | set[Any] | list[Any]) -> None:
-        """Empties containers that are not used any more. Dropping them would free all their content at once."""
+        """Empties unused containers in steps. Dropping them would free all their content at once."""
         for each in containers:
             if len(each) > TURN_SESSIONS:
                 self.add(_emptied(each))
@@ -92,7 +92,7 @@ class Jobs:
 
 
 class Rechecks(Generic[ItemT]):
-    """Checks streams or connections again, in steps. One that is added again before its turn is checked once."""
+    """Rechecks streams or connections in steps. An item that is added again while it waits is checked only once."""
 
     def __init__(self, check: Callable[[ItemT], None]) -> None:
         """`check` may get an item that has ended meanwhile."""
@@ -104,7 +104,7 @@ class Rechecks(Generic[ItemT]):
         """Checks the first items at once, and the others in the next turns."""
         if new := [item for item in items if item not in self._waiting]:
             self._waiting.update(new)
-            # Unlike a generator, this goes on after a check that raised.
+            # Unlike a generator, `map` continues after a check that raised.
             self._jobs.add(map(self._step, new))
 
     def _step(self, item: ItemT) -> int:

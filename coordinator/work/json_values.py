@@ -4,9 +4,10 @@ from __future__ import annotations
 
 
 def has_more_values(text: bytes, most: int) -> bool:
-    """Returns whether JSON in UTF-8 has more values within its lists and objects. An empty one counts twice.
+    """Returns whether the lists and objects of a UTF-8 JSON text contain more than `most` values.
 
-    For invalid JSON, False means that a parser finds no more before the mistake.
+    An empty list or object counts as containing one value. For invalid JSON, False means that a parser finds at most
+    `most` values before the syntax error.
     """
     if len(text) <= most or _marks(text) <= most:
         return False

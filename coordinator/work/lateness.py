@@ -9,7 +9,7 @@ from coordinator.thresholds import LAG_S
 
 
 class Lateness:
-    """Tells its observers about the timer. All times are in seconds of the event loop's clock."""
+    """Reports the periodic timer's ticks and lags to observers. All times are in seconds of the event loop's clock."""
 
     def __init__(self) -> None:
         self._due_at = math.inf
@@ -17,17 +17,18 @@ class Lateness:
         self._on_tick: list[Callable[[float, float, float], None]] = []
 
     def on_lag(self, observer: Callable[[float, float], None]) -> None:
-        """Calls a function with the start and the end of each lag; again with a later end if that lag goes on."""
+        """Registers a callback for the start and end time of each lag. It is called again if the same lag goes on."""
         self._on_lag.append(observer)
 
     def on_tick(self, observer: Callable[[float, float, float], None]) -> None:
-        """Calls a function whenever the timer is set, with the time, its delay, and when it is due again."""
+        """Registers a callback for each tick. It gets the time, the timer's delay, and when the next tick is due."""
         self._on_tick.append(observer)
 
     def measure(self, now: float) -> float:
         """Returns for how long the timer is overdue, and reports a lag.
 
-        Whoever depends on lags calls this first, because after a stall, other callbacks may run before the timer.
+        Code that needs to know of all lags calls this first, because after a stall, other callbacks may run before the
+        timer.
         """
         delay_s = max(now - self._due_at, 0.0)
         if delay_s > LAG_S:

@@ -11,9 +11,9 @@ from coordinator.work.scheduler import Turn, current_scheduler
 
 
 class TurnLock:
-    """Passes from waiter to waiter, in their order, for as long as the scheduler has time.
+    """A FIFO lock that many waiters can get in one turn of the event loop, for as long as the scheduler has time.
 
-    `asyncio.Lock` lets only one pass in each turn of the event loop, in which a flood brings many new ones.
+    `asyncio.Lock` serves only one waiter per turn, while a flood of requests adds many new waiters in each turn.
     """
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class TurnLock:
 
     @asynccontextmanager
     async def held(self, user: str) -> AsyncIterator[None]:
-        """Holds the lock in the block. `user`: for whom the work is done."""
+        """Holds the lock in the block. The work is scheduled on behalf of `user`."""
         turn: Turn[None] | None = None
         try:
             if self._held:

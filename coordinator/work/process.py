@@ -20,7 +20,7 @@ from coordinator.errors import RequestError
 from coordinator.work.frames import Answer, Job, read_frame, write_frame
 
 KEPT_BYTES_MAX = 200 << 20
-"""A process that has grown larger is replaced after its job."""
+"""A process that has grown larger than this is replaced after its job."""
 
 
 def answer(job: Job) -> Answer:
@@ -51,7 +51,7 @@ def resident_bytes() -> int:
 def main() -> None:
     """Runs jobs."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    # It fails if the limit is lower already, and on macOS.
+    # Setting the limit fails if the limit is lower already, and on macOS.
     with contextlib.suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_AS, (int(sys.argv[1]),) * 2)
     with contextlib.suppress(MemoryError, BrokenPipeError):

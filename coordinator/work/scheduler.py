@@ -7,7 +7,7 @@ too long is told to try again later.
     if not scheduler.has_time():
         await scheduler.turn(user, Kind.REQUESTS)
 
-Long work uses this through `steps.TimeSlicer`.
+Long work uses the scheduler through `steps.TimeSlicer`.
 """
 
 from __future__ import annotations
@@ -27,34 +27,34 @@ from coordinator.thresholds import LAG_S
 TURN_S = 0.004
 """The budget of a turn. A piece of work that has begun is not interrupted."""
 BACKLOG_FACTOR = 3
-"""While admitted requests pile up, the budget is so many times what the rest of the turn took."""
+"""While admitted requests pile up, the budget is this multiple of the time that the loop spent outside the queues."""
 TURN_S_MAX = 0.04
 TURNS_PER_ELECTION = 15
-"""The budget grows to at most that time, and at most this part of the shortest election timeout."""
+"""The budget never exceeds `TURN_S_MAX`, or the shortest election timeout divided by `TURNS_PER_ELECTION`."""
 SLICE_S = 0.002
 """How long one queue is served before the next one."""
 OVERRUN_S = 0.016
 """When a turn has exceeded its budget by this much, even small input waits, unless it may be a keep-alive."""
 
 READ_WAIT_S_MAX = 1.0
-"""A user's new reads and watches are refused while they would have to wait for longer."""
+"""A user's new reads and watches are refused while they would have to wait for longer than this."""
 WAIT_S_MAX = 2.5
-"""The same for all of its requests."""
+"""All new requests of a user are refused while they would have to wait for longer than this."""
 EXCESS_PER_SLICE = 4
-"""A slice refuses only so many requests, as most of their cost comes later, when their callers ask again."""
+"""The maximum number of requests refused in one slice. Most of a refusal's cost comes later, with the retry."""
 
 DELAY_S_MAX = 0.05
-"""Other work and pauses of the process count as delaying a slice by no more than this."""
+"""The maximum delay that other work or a pause of the process can add to the measured time of a slice."""
 DECAY = 0.95
-"""The weight of earlier slices in the speed of a queue."""
+"""The weight of earlier slices in the moving average of a queue's speed."""
 SLICES_MIN = 8
-"""The speed of a queue is known after so many slices, so that a single slow one has no request refused."""
+"""A queue's speed is only estimated after this many slices, so that a single slow slice causes no refusals."""
 
 ValueT = TypeVar("ValueT")
 
 
 class Kind(enum.IntEnum):
-    """Kinds of work. Each has its own queue, so that much of one does not hold up the others."""
+    """Kinds of work. Each has its own queue, so that a backlog of one kind does not hold up the others."""
 
     HANDSHAKES = enum.auto()
     """Computing a step of a TLS handshake."""
@@ -65,7 +65,7 @@ class Kind(enum.IntEnum):
     WATCHES = enum.auto()
     """Beginning a stream of watches or subscriptions, or a new watch."""
     RESUMED = enum.auto()
-    """Beginning a watch that its client had before."""
+    """Resuming a watch that its client had open before."""
     READS = enum.auto()
     """Answering a read for which the state is fresh enough."""
     EVENTS = enum.auto()
@@ -77,7 +77,7 @@ class Kind(enum.IntEnum):
     EXCESS_READS = enum.auto()
     """Refusing a read; see `Scheduler.refuse_slowly`."""
     EXCESS_WRITES = enum.auto()
-    """Refusing another request, which may be a keep-alive."""
+    """Refusing a request that is not a read. It may be a keep-alive."""
 
 
 _EXCESS = (Kind.EXCESS_READS, Kind.EXCESS_WRITES)
@@ -86,7 +86,7 @@ _AHEAD = {
     Kind.REQUESTS: (Kind.REQUESTS, *_OF_READS),
     Kind.WATCHES: (Kind.WATCHES, Kind.RESUMED, *_OF_READS),
 }
-"""The queues that a new call may have to pass, by its first one."""
+"""Maps the first queue of a new call to all queues in which the call may have to wait."""
 _BACKLOG_S = {
     Kind.INPUT: READ_WAIT_S_MAX,
     Kind.REQUESTS: LAG_S,
@@ -100,26 +100,28 @@ Waiting watches don't make it grow, because in a reconnect storm the clients' ke
 
 
 class Turn(asyncio.Future[ValueT]):
-    """A future whose first callback runs within the scheduler, which thus sees how long it takes.
+    """A future whose first callback runs within the scheduler, so that the scheduler can measure its duration.
 
-    For a task that awaits it, that is the task's next step. Cancel it to leave the queue.
+    If a task awaits the future, that callback is the task's next step. Cancel the future to leave the queue.
     """
 
     value: ValueT
-    """Its result, once it is given."""
+    """The result that `give` will set."""
     _first: tuple[Callable[[Any], object], Context] | None = None
 
     def add_done_callback(
         self, fn: Callable[[Self], object], /, *, context: Context | None = None
     ) -> None:
         context = copy_context() if context is None else context
-        # Also added as usual, in case the future is cancelled or gets an exception.
+        # The callback is also registered in the usual way, in case the future is cancelled or gets an exception.
         super().add_done_callback(fn, context=context)
         if self._first is None:
             self._first = fn, context
 
     def cancel(self, msg: Any | None = None) -> bool:
-        self._first = None  # It would close a reference cycle through the traceback of its task.
+        self._first = (
+            None  # Keeping it would form a reference cycle through the traceback of its task.
+        )
         return super().cancel(msg)
 
     def give(self) -> None:
@@ -149,7 +151,7 @@ class _Queue:
         return len(self.turns) * self._passed_s / self._pieces if self._slices > SLICES_MIN else 0.0
 
     def served(self, pieces: int, now: float, passed_s_max: float) -> None:
-        """Called after each slice. The time since the previous one includes all that the loop did meanwhile."""
+        """Updates the queue's speed after a slice. The measured time includes the loop's other work between slices."""
         if self._slices:
             self._passed_s = self._passed_s * DECAY + min(now - self._served_at, passed_s_max)
             self._pieces = self._pieces * DECAY + pieces
@@ -163,9 +165,9 @@ class Scheduler:
         self._loop = loop
         self._context = copy_context()
         self.queues: OrderedDict[tuple[str, Kind], _Queue] = OrderedDict()
-        """The next one comes first. Others may only look whether there are any."""
+        """The queues in the order in which they are served. Other classes may only test whether there are any."""
         self._later: list[tuple[str, Kind, Turn[Any], Any]] | None = None
-        """While the queues are served: what is added meanwhile, which waits for the next turn of the loop."""
+        """The work added while the queues are being served, which waits for the next turn. None at other times."""
         self._scheduled = False
         self._ends_at = 0.0
         self._budget_given = False
@@ -187,8 +189,8 @@ class Scheduler:
             return True
         if self._budget_given:
             return False
-        # Not at the start of each turn, which would cost a callback each time. So a turn may use the rest of an
-        # earlier budget, too.
+        # The budget starts on first use, because starting it in each turn would cost a callback each time. So a turn
+        # may also use the rest of an earlier budget.
         self._ends_at, self._budget_given = now + TURN_S, True
         self._schedule()
         return True
@@ -198,7 +200,7 @@ class Scheduler:
         return not self.has_time() and perf_counter() > self._ends_at + OVERRUN_S
 
     def turn(self, user: str, kind: Kind) -> Turn[None]:
-        """Returns a future that is done when it is the caller's turn, in a later turn of the loop."""
+        """Returns a future that is done when the caller may run, which is in a later turn of the loop."""
         turn: Turn[None] = Turn(loop=self._loop)
         self.release(user, kind, turn, None)
         return turn
@@ -230,9 +232,9 @@ class Scheduler:
             raise overloaded(wait_ms)
 
     async def refuse_slowly(self, user: str, *, reads: bool) -> None:
-        """Like `admit`, for a request that has yet to pass the queue of new ones, and that occupies its connection.
+        """Like `admit`, for a request that has not passed the `REQUESTS` queue yet and that blocks its connection.
 
-        The refusal waits for its turn. Otherwise, callers that ask again at once would take all the time.
+        The refusal waits for its turn. Otherwise, callers that retry at once would use up the loop's time.
         """
         if self.retry_after_ms(user, reads=reads) or self.retry_after_ms(user):
             await self.turn(user, Kind.EXCESS_READS if reads else Kind.EXCESS_WRITES)
@@ -240,7 +242,10 @@ class Scheduler:
             self.admit(user)
 
     def retry_after_ms(self, user: str, start: Kind = Kind.REQUESTS, *, reads: bool = False) -> int:
-        """Returns when a new request should be sent again; 0: it may wait here. `start`: its first queue."""
+        """Returns after how many milliseconds a new request should be retried, or 0 if it may be queued now.
+
+        `start` is the first queue in which the request would wait.
+        """
         if not self.queues:
             return 0
         kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else (_AHEAD[start], WAIT_S_MAX)
@@ -256,7 +261,7 @@ class Scheduler:
 
     @property
     def delays_requests(self) -> bool:
-        """Whether keep-alives may be late or refused that come over HTTP, or behind much else on their connection."""
+        """Whether the backlog may delay or refuse keep-alives that use HTTP or share a busy connection."""
         return any(
             kind is Kind.INPUT
             or (kind in (Kind.REQUESTS, Kind.WATCHES, Kind.EXCESS_WRITES) and queue.wait_s > LAG_S)
@@ -287,12 +292,15 @@ class Scheduler:
                     self._add(*each)
                 if queues:
                     self._schedule()
-            # What is left of a grown budget is not for new input.
+            # New input gets at most the normal budget, even if more of an enlarged budget is left.
             self._ends_at = min(self._ends_at, now + TURN_S)
         self._budget_given = bool(queues)
 
     def _budget_s(self, now: float) -> float:
-        """Accepting, parsing and refusing happen outside of the queues, and must not take most of the time."""
+        """Returns this turn's budget, which grows while the queues have a backlog.
+
+        Accepting, parsing and refusing happen outside of the queues, and would otherwise take most of the time.
+        """
         grown_s = min(BACKLOG_FACTOR * (now - self._left_at), self._budget_s_max)
         grows = grown_s > TURN_S and any(
             queue.wait_s > _BACKLOG_S.get(kind, math.inf)

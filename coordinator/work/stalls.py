@@ -1,7 +1,7 @@
 """Counts the stalls of the event loop, and logs what the loop was doing during each.
 
 While the timer of `lateness.py` is overdue, a thread asks the loop's thread to sample its own stack. No thread may read
-the frames of another one: on Python 3.11, those can be freed meanwhile, which crashes the process.
+the frames of another thread: on Python 3.11, the frames can be freed meanwhile, which crashes the process.
 """
 
 from __future__ import annotations
@@ -22,10 +22,13 @@ from coordinator.work.lateness import Lateness
 
 SAMPLE_PAUSE_S = 0.05
 LOG_PAUSE_S = 10.0
-"""After a line in the log, only a stall of twice the length gets another one for this time."""
+"""For this long after a stall was logged, another stall is only logged if it lasts more than twice as long."""
 FRAMES_MAX = 6
 SAMPLES_MAX = 100
-"""The limit for one stall. Each request adds a byte to the loop's wakeup socket, which must keep room for signals."""
+"""The maximum number of samples requested during one stall.
+
+Each request adds a byte to the loop's wakeup socket, which must keep room for real signals.
+"""
 SAMPLE_SIGNAL = signal.SIGURG
 """The handler of this signal takes a sample. The signal is only simulated, so it interrupts no system call."""
 NOT_RUNNING = "the process did not run: look for a lack of processors or memory, a slow disk, or a paused machine"
@@ -42,7 +45,7 @@ class StallMonitor:
         self._stopped = threading.Event()
         self._ticks = 0
         self._due_at = 0.0
-        """When the timer is due, by the clock of the thread."""
+        """When the timer is due, by `time.monotonic`, which the sampling thread uses."""
         self._used_s = 0.0
         """The CPU time of the loop at the last tick."""
         self._sampled_at = 0.0
@@ -64,7 +67,7 @@ class StallMonitor:
 
     def _tick(self, now: float, delay_s: float, next_at: float) -> None:
         used_before_s, self._used_s = self._used_s, time.thread_time()
-        # A sample can interrupt this method, so it must not find the dictionary that is being read.
+        # Swap the dictionary first, because `_sample` can interrupt this method and would change it while it is read.
         seconds_by_place, self._seconds_by_place = self._seconds_by_place, {}
         if delay_s > STALL_S:
             self._measures.loop_stalls += 1

@@ -16,16 +16,16 @@ from time import perf_counter
 from coordinator.work.scheduler import SLICE_S, Kind, current_scheduler
 
 SMALL_BYTES_MAX = 1024
-"""So much input is parsed at once, even if the turn of the loop has no time left. A keep-alive fits into it."""
+"""Input up to this size is parsed at once, even if the loop's turn has no time left. A keep-alive is smaller."""
 
 
 class TimeSlicer:
-    """The slices of one piece of work. The first one begins at once, if this turn of the loop has time left."""
+    """Divides one piece of work into slices. The first slice begins at once if this turn of the loop has time left."""
 
     __slots__ = ("_ends_at", "_scheduler", "_user")
 
     def __init__(self, user: str) -> None:
-        """`user`: for whom the work is done."""
+        """The work is scheduled on behalf of `user`."""
         self._user = user
         self._scheduler = current_scheduler()
         self._ends_at = perf_counter() + SLICE_S if self._scheduler.has_time() else 0.0
@@ -36,12 +36,12 @@ class TimeSlicer:
         return perf_counter() >= self._ends_at
 
     async def pause(self) -> None:
-        """Waits for the next slice. Also call it before a single piece that may take several milliseconds."""
+        """Waits for the next slice. Also call it before an indivisible step that may take several milliseconds."""
         await self._scheduler.turn(self._user, Kind.LONG)
         self._ends_at = perf_counter() + SLICE_S
 
     async def step(self) -> None:
-        """Pauses if that is due."""
+        """Pauses if the current slice is used up."""
         if self.due:
             await self.pause()
 

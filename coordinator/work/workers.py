@@ -24,15 +24,18 @@ from coordinator.work.frames import Answer, Job, read_frame, write_frame
 from coordinator_common.sizes import size_text
 
 PROCESSES_MAX = 2
-"""A user gets one at a time, so that another user need not wait for it. Without users, all are used."""
+"""The number of worker processes.
+
+Each user gets one process at a time, so that other users need not wait. Jobs without a user may use all processes.
+"""
 MEMORY_BYTES_MAX = 1 << 30
-"""The address space of a process."""
+"""The limit on the address space of a worker process."""
 IDLE_S = 300.0
 """A process without work ends after this time."""
 WALL_TIME_FACTOR = 20
 """A job is also ended when its wall-clock time exceeds this multiple of its CPU time limit, plus a minute."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
-"""The reason of the error for a job that was ended."""
+"""The reason of the error for a job whose process was killed or has crashed."""
 
 ResultT = TypeVar("ResultT")
 
@@ -44,16 +47,16 @@ class _Worker:
         self._process: subprocess.Popen[bytes] | None = None
         self._closed = False
         self._timer: asyncio.TimerHandle | None = None
-        """Kills the process when its job takes too long, or it has none for long."""
+        """Kills the process when its job takes too long, or when it has been idle for `IDLE_S`."""
 
     def exchange(self, job: Callable[[], Job]) -> Answer | None:
-        """Returns the answer of the process; None if that has ended. Blocks."""
+        """Sends a job to the process, and blocks until it has the answer. Returns None if the process has ended."""
         if self._process is not None and self._process.poll() is not None:
             self.end()
         if self._process is None:
             with shielding_children():
                 self._process = subprocess.Popen(
-                    # -P: no module in the working directory replaces one of ours.
+                    # With -P, no module in the working directory replaces one of ours.
                     [sys.executable, "-P", "-m", "coordinator.work.process", str(MEMORY_BYTES_MAX)],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
@@ -71,27 +74,27 @@ class _Worker:
         return answer
 
     def kill(self) -> None:
-        """Makes a running `exchange` return."""
+        """Kills the process, which makes a running `exchange` return."""
         if (process := self._process) is not None:
             process.kill()
 
     def end(self) -> None:
-        """Ends the process, while no `exchange` runs."""
+        """Ends the process. Must not be called while `exchange` runs."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
-            # Closes its pipes, too.
+            # Leaving the block waits for the process and closes its pipes.
             with contextlib.suppress(OSError), process:
                 pass
 
     def after(self, delay_s: float, call: Callable[[], None]) -> None:
-        """Replaces the timer."""
+        """Schedules `call` after a delay, and cancels the call that was scheduled before."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(delay_s, call)
 
     def close(self) -> None:
-        """Kills the process, also one that is just being started."""
+        """Kills the process, even if it is just being started."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -105,7 +108,7 @@ class Workers:
         self._all = [_Worker() for _ in range(PROCESSES_MAX)]
         self._idle = list(self._all)
         self._served: list[str] = []
-        """The users whose turn it is."""
+        """The users who currently have a worker process."""
         self._turns = FairQueue()
         self._threads = ThreadPoolExecutor(PROCESSES_MAX, "worker")
         self._closed = False
@@ -113,7 +116,7 @@ class Workers:
     async def run(
         self, user: str, function: Callable[..., ResultT], *arguments: Any, limit_s: float
     ) -> ResultT:
-        """Returns the result of a function, which gets this much CPU time. Raises RequestError.
+        """Runs a function in a worker, with `limit_s` of CPU time, and returns its result. Raises RequestError.
 
         The function must be at the top level of a module, which should import little. Its annotations say how msgspec
         decodes the arguments and the result. It may raise RequestError.
@@ -132,7 +135,7 @@ class Workers:
             worker.after(60 + WALL_TIME_FACTOR * limit_s, worker.kill)
             running = asyncio.wrap_future(self._threads.submit(worker.exchange, job))
             running.add_done_callback(partial(self._finished, user, worker))
-            # If the caller gives up, the job still uses its turn: starting processes anew would cost more.
+            # The job keeps running if the caller is cancelled, because restarting the process would cost more.
             answer = await asyncio.shield(running)
         if self._closed:
             raise RequestError(
