@@ -34,7 +34,7 @@ from coordinator_common import quota_keys
 SESSIONS = "sessions"
 
 Reservation = dict[Hashable, int]
-"""What a command in progress may take: by the name of a user and a resource, or by a prefix and a resource."""
+"""The amounts that a command in progress may use up, keyed by user and resource, or by prefix and resource."""
 
 
 class Admission:
@@ -43,7 +43,7 @@ class Admission:
     def __init__(
         self, state: StateMachine, limits: Limits, shares: Shares, kept_share: float
     ) -> None:
-        """`kept_share`: how much of the state's quota history, and the archive, keep when space is short."""
+        """`kept_share` is the share of the state's quota that history and archive each keep when space is short."""
         self._state = state
         self._limits = limits
         self._shares = shares
@@ -55,16 +55,17 @@ class Admission:
         """Whether the state is so large that a user may have reached its share."""
 
     def applied(self) -> None:
-        """To be called after the state has changed."""
+        """Updates whether space is contested. Must be called after the state has changed."""
         self._contested = (
             self._state.accounts.shared
             and self._state.size_bytes >= UNCONTESTED_SHARE * self._limits.state_size_bytes_max
         )
 
     def admit(self, command: Description) -> Reservation | None:
-        """Raises RequestError for a command that is refused. Otherwise, pass the result to `reserve`."""
+        """Raises RequestError if a command is refused. Otherwise returns its reservation for `reserve`, if any."""
         author, opens = command.author, command.session_bytes is not None
-        # Clients need the other commands to keep a session or to let go of it, and operators to make room.
+        # Only writes and new sessions are limited. Clients need the other commands to renew or close a session, and
+        # operators need them to free space.
         if author is None or author == SYSTEM or (command.effect is None and not opens):
             return None
         reservation = None
@@ -73,7 +74,7 @@ class Admission:
             if limited or opens or command.counted_keys:
                 reservation = self._check(command, author)
         except RequestError:
-            # A client that repeats a write must learn that it was applied.
+            # Don't refuse the retry of a write that was already applied, because the client must learn its result.
             if command.request is not None and self._state.has_result(command.request):
                 return None
             raise
@@ -81,7 +82,7 @@ class Admission:
         return reservation
 
     def rehearse(self, command: Description) -> None:
-        """Raises RequestError if a command would be refused even after a pause. It does not count as a write."""
+        """Raises RequestError if a command would be refused regardless of the current write rate. Counts no write."""
         if command.author is not None and command.author != SYSTEM:
             self._check_room(command, command.author)
             quota = self._quotas.users.get(command.author)
@@ -89,7 +90,7 @@ class Admission:
                 raise self._quotas.refusal("user", command.author, "writes_per_s", 0)
 
     def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
-        """Counts what a command may take until it has an outcome."""
+        """Reserves the resources that a command may use, until the command has an outcome."""
         self._reserved.update(reservation)
         outcome.add_done_callback(partial(self._release, reservation))
 
@@ -140,7 +141,7 @@ class Admission:
             raise too_large("the number of parents with sequence numbers", limit + 1, limit)
 
         def held() -> int:
-            # Counters have no author: a user holds those of the keys that it may write.
+            # Counters have no owner, so a user is charged for the counters of all keys that it may write.
             writable = state.accounts.rights(author).ranges(Access.WRITE)
             return sum(state.count_sequence_parents(low, high) for low, high in writable)
 
@@ -152,17 +153,18 @@ class Admission:
         branches = changes_of(command.effect, state)
         grows = command.adds_details or any(sum(size for *_, size in each) > 0 for each in branches)
         if command.session_bytes is not None:
-            grows = grows or bool(
-                sessions.count
-            )  # Clients need one session to number their deletes.
+            grows = (
+                grows or bool(sessions.count)
+            )  # The first session is allowed, because a client needs it to number its delete requests.
         elif command.request is not None and command.effect is not None and not grows:
-            # A client that acknowledges its results may go on deleting, with conditions and reads.
+            # Stored results also take space. A client that acknowledges its results stays below their limit, so it can
+            # still delete keys, even in transactions with conditions and reads.
             grows = sessions.results_size_bytes >= RESULTS_SIZE_BYTES_MAX and returns_keys(
                 command.effect
             )
         if grows:
             held = state.space_of(author)
-            # History and the archive give way to keys.
+            # History and archive shrink when keys need the space, so count only the part that they would keep.
             total = state.size_bytes
             for size in (state.history_size_bytes, state.archive_size_bytes):
                 total -= max(size - self._kept_bytes, 0)
@@ -196,7 +198,7 @@ class Admission:
         return reservation
 
     def _check_rate(self, author: str, per_s: int) -> None:
-        """A token bucket that holds the writes of one second."""
+        """Enforces a user's write rate, with a token bucket whose capacity is one second of writes."""
         now = self._loop.time()
         left, then = self._quotas.allowances.get(author, (per_s, now))
         left = min(left + (now - then) * per_s, per_s)

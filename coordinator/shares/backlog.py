@@ -32,9 +32,9 @@ class Backlog:
     def take(
         self, user: str, size: int, total: int, total_size: int, outcome: asyncio.Future[Outcome]
     ) -> bool:
-        """Counts a write until it has an outcome; returns False if its user holds its share.
+        """Counts a write until it has an outcome; returns False if its user's fair share is used up.
 
-        `total`, `total_size`: of all other writes in progress.
+        `total` and `total_size` are the number and the size of all other writes in progress.
         """
         shares, limits = self._shares, self._limits
         if not user or not shares.competes(user):

@@ -18,7 +18,7 @@ class Connection(Protocol):
     """A connection, such as a transport."""
 
     def abort(self) -> None:
-        """Closes it at once."""
+        """Closes the connection at once."""
         ...
 
 
@@ -26,14 +26,14 @@ class Connections:
     """The established connections of one server, and their users. The server enforces the limit itself."""
 
     def __init__(self, shares: Shares, limit: int, setting: str) -> None:
-        """`setting`: the name of the limit."""
+        """`setting` is the name of the setting from which `limit` comes."""
         self.full = Excess("connections", limit + 1, limit, setting)
-        """For the log, about a connection that is closed because there are too many."""
+        """The reason to log when a connection is closed because of the limit."""
         self._shares = shares
         self._anonymous_max = anonymous_max(limit)
         self._pool = shares.pool(CONNECTIONS, limit)
         self._anonymous: OrderedDict[Connection, str] = OrderedDict()
-        """With the addresses of their clients."""
+        """Maps each connection without a login to its client's address, oldest connection first."""
         self._users: dict[Connection, str] = {}
 
     @property
@@ -54,7 +54,7 @@ class Connections:
     def claim(self, connection: Connection, user: str) -> bool:
         """Counts a connection for the first user who uses it; returns False for a caller without a login.
 
-        Raises RequestError if the user holds its share.
+        Raises RequestError if the user's share of the connections is used up.
         """
         if connection not in self._anonymous:
             return True
@@ -66,13 +66,16 @@ class Connections:
         return True
 
     def spare(self) -> int:
-        """Returns for how many new connections there would be room, up to the share of anonymous clients."""
+        """Returns how many anonymous connections may be closed to make room for new connections.
+
+        That is the number by which anonymous clients exceed their share, capped at the size of that share.
+        """
         if not self._shares.has_users:
             return 0
         return max(min(len(self._anonymous) - self._anonymous_max, self._anonymous_max), 0)
 
     def make_room(self) -> bool:
-        """Closes the oldest anonymous connection, if these hold more than their share; returns whether it did."""
+        """Closes the oldest anonymous connection, if anonymous clients exceed their share; returns whether it did."""
         if not self.spare():
             return False
         oldest, client = self._anonymous.popitem(last=False)

@@ -15,14 +15,14 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 
 DELETED_KEYS_MAX = 1_000
-"""Deleted keys of a transaction that are looked up to offset its puts."""
+"""The maximum number of a transaction's deleted keys that are looked up, to offset the growth from its puts."""
 
 Change = tuple[bytes, int, int]
-"""A key, and by how many keys and bytes of keys and values its change makes the state grow; may be negative."""
+"""A key, and how much its change adds to the number of keys and to their size in bytes. Both may be negative."""
 
 
 def changes_of(op: Op | None, state: StateMachine) -> list[list[Change]]:
-    """Returns the changes of keys for each way in which an operation may turn out, except those that only delete."""
+    """Returns a list of changes for each possible outcome of an operation. Outcomes that only delete are ignored."""
     if isinstance(op, Txn):
         return [_branch(op.success, state), _branch(op.failure, state)]
     return [[_written(op, state)]] if isinstance(op, Put) else []
@@ -39,7 +39,7 @@ def _written(put: Put, state: StateMachine) -> Change:
 
 
 def _branch(ops: tuple[Op, ...], state: StateMachine) -> list[Change]:
-    """Returns one change for each key, the largest: Consul's and ZooKeeper's writes may change a key several times.
+    """Returns the largest change of each key. Consul's and ZooKeeper's writes may change a key several times.
 
     Deletes in inner transactions offset nothing, as it is not known which of their branches run.
     """

@@ -1,8 +1,9 @@
 """The one rule by which users share every limit: a user may hold at most four times as much as is still free.
 
-So the first user can take 80 % of a limit, the next one 80 % of the rest, and so on: whoever holds little still gets
-some. Users who hold equal amounts can use nearly all of it together. No share has to be configured, and users who take
-nothing cost nothing. Switches share their buffers like this (Choudhury and Hahne 1998, "dynamic thresholds").
+So the first user can take 80 % of a limit, the next user 80 % of the rest, and so on. A user who holds little can
+therefore still get more. Users who hold equal amounts can together use nearly the whole limit. No share has to be
+configured, and users who take nothing cost nothing. Network switches share their buffers like this (Choudhury and Hahne
+1998, "dynamic thresholds").
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from coordinator.state.machine import StateMachine
 
 FACTOR = 4
 UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
-"""While less of a limit is used, the rule refuses no user."""
+"""While less than this fraction of a limit is used, the rule refuses no user."""
 ANONYMOUS_SHARE = 0.05
 """The fraction of a limit that all callers without a login may hold together."""
 
@@ -40,9 +41,9 @@ class Shares:
         self.quotas = QuotaTable(state)
         self.pools: list[Pool] = []
         self.refusals: Counter[str] = Counter()
-        """By resource."""
+        """The number of refusals for each resource."""
         self.writes: Counter[str] = Counter()
-        """Commands that each existing user has proposed through this member. The empty name counts those of no user."""
+        """The number of commands that each user has proposed through this member. The key "" stands for no user."""
 
     def count_write(self, user: str) -> None:
         """Counts a command, unless its user does not exist."""
@@ -69,7 +70,10 @@ class Shares:
         return not accounts.rights(user).root and accounts.user(user) is None
 
     def competes(self, user: str) -> bool:
-        """Returns whether the rule applies to a user: it lacks the role root, and there is another one besides root."""
+        """Returns whether the rule applies to a user.
+
+        It applies if the user lacks the role root, and at least two users other than root exist.
+        """
         accounts = self.state.accounts
         return accounts.shared and not accounts.rights(user).root
 
@@ -84,7 +88,8 @@ class Shares:
     ) -> None:
         """Raises RequestError unless a user may take `more` of a limit. The caller enforces the limit itself.
 
-        `total`: what all hold together. `held`: returns what the user holds; only called if that matters.
+        `total` is the amount that all users hold together. `held` returns the amount that this user holds, and is only
+        called if needed.
         """
         if self.is_anonymous(user):
             if held() + more > anonymous_max(limit):
@@ -132,7 +137,10 @@ class Pool:
         return self.total >= self.limit
 
     def take(self, user: str) -> None:
-        """Counts one more for a user. Raises RequestError beyond its share or its quota, but not just if `full`."""
+        """Takes one unit for a user. Raises RequestError if that exceeds the user's share or quota.
+
+        The caller must enforce the limit itself; see `full`.
+        """
         shares, held = self._shares, self.held.get(user, 0)
         quota = shares.quotas.users.get(user) if self.resource == WATCHES else None
         if quota is not None and quota.watches is not None and held >= quota.watches:

@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 def size_of(kv: KeyValue | None) -> int:
-    """Returns what a key counts in a quota."""
+    """Returns how many bytes a key and its value count towards a quota."""
     return 0 if kv is None else len(kv.key) + len(kv.value)
 
 
@@ -37,22 +37,22 @@ class LimitedPrefix:
         self.prefix = prefix
         self.quota = quota
         self.size_bytes = 0
-        """Of the keys that were measured."""
+        """The total size of the keys and values that have been measured so far."""
         self.measured_to: bytes | None = b""
-        """The last key that was measured; None: all were."""
+        """The last key that was measured, or None once all keys are measured."""
 
 
 class QuotaTable:
-    """Follows the applied state."""
+    """The quotas and their usage, which are updated as entries are applied."""
 
     def __init__(self, state: StateMachine) -> None:
         self._state = state
         self.users: dict[str, UserQuota] = {}
         self.allowances: dict[str, tuple[float, float]] = {}
-        """For users with a quota, how many writes each had left, and at what time of the event loop."""
+        """The token bucket of each user with a write quota: the remaining writes, and when they were last computed."""
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()
-        """By the kind of the quota and the resource."""
+        """The number of refusals for each kind of quota and resource."""
         self._lengths: Counter[int] = Counter()
         self._unmeasured: dict[bytes, LimitedPrefix] = {}
 
@@ -67,12 +67,12 @@ class QuotaTable:
         return self._read(Range(with_prefix(limited.prefix), count_only=True)).count
 
     def refusal(self, kind: str, name: str, resource: str, limit: int) -> RequestError:
-        """Returns the refusal by a quota, and counts it; see `quotas.exceeded`."""
+        """Returns the error for an exceeded quota, and counts the refusal; see `quotas.exceeded`."""
         self.refusals[kind, resource] += 1
         return quotas.exceeded(kind, name, resource, limit)
 
     def applied(self, batches: Iterable[Batch]) -> None:
-        """Takes the changes of an entry, which the state already contains."""
+        """Updates the table with the changes of a log entry, which the state already contains."""
         changed = False
         for batch in batches:
             for event in batch.events:
@@ -117,7 +117,7 @@ class QuotaTable:
             limited.measured_to = page.kvs[-1].key if page.more else None
             if not page.more:
                 del self._unmeasured[limited.prefix]
-            # A read costs as much as some dozen keys.
+            # Even a small read costs as much as measuring a few dozen keys.
             left -= max(len(page.kvs), 50)
 
     def _read(self, query: Range) -> RangeResult:

@@ -11,11 +11,11 @@ from coordinator_common.sizes import size_text
 QUOTAS_MAX = 1_000
 """The maximum number of quotas for prefixes, and also of quotas for users."""
 VERSION = 3
-"""The version of the state from which on all members enforce quotas."""
+"""The first version of the state in which all members enforce quotas."""
 
 
 def text_of(prefix: bytes) -> str:
-    """Returns a prefix for messages and labels."""
+    """Returns a prefix as text, for messages and labels."""
     return prefix.decode(errors="backslashreplace")
 
 
@@ -23,7 +23,7 @@ _UNITS = {"writes_per_s": "writes per second"}
 
 
 def exceeded(kind: str, name: str, resource: str, limit: int) -> RequestError:
-    """Returns the refusal by a quota. `kind`: `prefix` or `user`; `resource`: the name of the quota's field."""
+    """Returns the error for an exceeded quota. `kind` is `prefix` or `user`, and `resource` is the quota's field."""
     amount = (
         size_text(limit)
         if resource == "size_bytes"
