@@ -16,35 +16,35 @@ LOGIN = "login"
 DENIED = "denied"
 CHANGE = "change"
 LOST = "lost"
-"""Entries that could not be written; `count` is their number."""
+"""The kind of an entry that reports that other entries could not be written. Its `count` is their number."""
 
 OK = "OK"
 FURTHER = "FURTHER"
-"""The result in entries that only count others."""
+"""The `result` of a summary entry, which counts the events beyond `audit_entries_per_min_max`."""
 
 TEXT_LENGTH_MAX = 256
 KEY_SIZE_BYTES_MAX = 256
 _MAY_BE_EMPTY = ("key", "end", "result")
-"""Fields that are not left out if they are empty."""
+"""The fields that are written even if they are empty."""
 _TIME_MS_MAX = 253_402_300_800_000
 """The year 10000."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
-    """What happened. Equal events are counted together."""
+    """An audited event. Equal events are counted together."""
 
     kind: str
     """LOGIN, DENIED, CHANGE or LOST."""
     user: str = ""
-    """Empty: not known."""
+    """The user's name, or an empty string if it is not known."""
     client: str = ""
-    """The address, without the port."""
+    """The client's address, without the port."""
     action: str = ""
-    """What was changed, or for DENIED, which access was missing, such as `read` or `administer`."""
+    """The change that was made. For DENIED, it is the missing permission, such as `read` or `administer`."""
     key: bytes | None = None
     end: bytes | None = None
-    """As in a `Selector`: None for a single key, empty for all keys from `key` on."""
+    """The end of the key range. It is None for a single key, and empty for all keys from `key` on; see `Selector`."""
     details: tuple[tuple[str, str], ...] = ()
     result: str = OK
     """OK, or the reason of the error."""
@@ -56,9 +56,9 @@ class Entry(msgspec.Struct, frozen=True):
     event: Event
     time_ms: int
     count: int = 1
-    """How often it happened."""
+    """How often the event happened."""
     since_ms: int = 0
-    """When it first happened, for one that was repeated and therefore written later; otherwise 0."""
+    """The time of the first repeat, if this entry sums up repeats of an event. Otherwise 0."""
 
 
 class _Line(msgspec.Struct, frozen=True):
@@ -83,12 +83,12 @@ _decode = msgspec.json.Decoder(_Line).decode
 
 
 def short(text: str) -> str:
-    """Returns text from a client for an event; the rest of a long one is left out."""
+    """Returns a client's text for an event, truncated to `TEXT_LENGTH_MAX` characters."""
     return text if len(text) <= TEXT_LENGTH_MAX else text[:TEXT_LENGTH_MAX] + "…"
 
 
 def short_key(key: bytes) -> bytes:
-    """Returns a key, or the beginning of a long one."""
+    """Returns a key, truncated to `KEY_SIZE_BYTES_MAX` bytes."""
     return key[:KEY_SIZE_BYTES_MAX]
 
 
@@ -147,7 +147,7 @@ def decode_entry(line: bytes) -> Entry:
 
 
 def format_time(time_ms: int) -> str:
-    """Returns a time in milliseconds since 1970 as in `2026-01-31T12:00:00.123Z`."""
+    """Formats a time in milliseconds since 1970 like `2026-01-31T12:00:00.123Z`."""
     time = _EPOCH + timedelta(milliseconds=time_ms)
     return time.isoformat(timespec="milliseconds").removesuffix("+00:00") + "Z"
 

@@ -25,13 +25,13 @@ from coordinator.state.commands import Selector
 from coordinator.state.view import bounds, with_prefix
 
 WRITE_SIZE_BYTES = 256 * KIB
-"""Entries that are written at once, without looking whether the file is full."""
+"""The size of a batch of entries that is written without checking in between whether the file is full."""
 READ_SIZE_BYTES = 256 * KIB
-"""What one call of `search` reads. More would keep the event loop waiting for Python's global lock."""
+"""How much one call of `search` reads. Reading more would keep the event loop waiting for the GIL."""
 LINE_SIZE_BYTES_MAX = 16 * KIB
-"""Longer lines are damaged."""
+"""Longer lines count as damaged."""
 HEAD_SIZE_BYTES = 40
-"""The beginning of a file, with the time of its first entry, which identifies it when it has another name."""
+"""How many leading bytes identify a file, even after rotation. They contain the time of the file's first entry."""
 
 _POSITION = re.compile(r"([0-9]{1,10})-([0-9]{1,18})")
 
@@ -39,15 +39,15 @@ log = structlog.get_logger()
 
 
 class Query(msgspec.Struct, frozen=True):
-    """What to search for."""
+    """The filters of a search in the audit log."""
 
     user: str = ""
-    """Entries of this user, or about it; empty: of all."""
+    """If not empty, only entries by or about this user match."""
     prefix: bytes = b""
-    """Entries about keys with this prefix; empty: all, also those about no key."""
+    """If not empty, only entries about keys with this prefix match."""
     since_ms: int = 0
     kind: str = ""
-    """Entries of this kind of event; empty: of all."""
+    """If not empty, only entries with this kind of event match."""
 
     def matches(self, entry: Entry) -> bool:
         """Returns whether an entry is wanted."""
@@ -73,9 +73,9 @@ class Page(NamedTuple):
 
     entries: Sequence[Entry]
     position: str
-    """Where to continue; empty: this was the last part."""
+    """The position at which the next page begins, or an empty string if this is the last page."""
     damaged: int
-    """Lines that could not be read."""
+    """The number of lines that could not be read."""
 
 
 def check_file(path: Path) -> None:
@@ -128,7 +128,7 @@ class AuditFiles:
                 file = self._open()
                 size = os.fstat(file).st_size
             if size and os.pread(file, 1, size - 1) != b"\n":
-                # The machine stopped within the last line.
+                # A crash has left the last line incomplete, so begin a new line.
                 lines = b"\n" + lines
             try:
                 while lines:
@@ -137,7 +137,8 @@ class AuditFiles:
                 with contextlib.suppress(OSError):
                     os.ftruncate(file, size)
                 raise
-            # Searches skip files by their time, and this machine's clock may be behind that of the entries.
+            # Searches skip files by modification time, so that time must not be older than the newest entry. This
+            # machine's clock may be behind the clock that dates the entries.
             if os.fstat(file).st_mtime_ns < newest_ms * 1_000_000:
                 with contextlib.suppress(OSError):
                     os.utime(file, ns=(newest_ms * 1_000_000,) * 2)
@@ -178,7 +179,7 @@ class AuditFiles:
     def search(self, query: Query, position: str = "") -> Page:
         """Returns matching entries from the next part of the log, in the order in which they were written.
 
-        `position`: that of the previous page. Raises OSError.
+        `position` comes from the previous page. Raises OSError.
         """
         found: list[Entry] = []
         damaged = 0
@@ -210,7 +211,7 @@ class AuditFiles:
             for file, end in _back_from(files, position):
                 start = max(end - READ_SIZE_BYTES, 0)
                 lines = io.BytesIO(os.pread(file.fileno(), end - start, start)).readlines()
-                # The first one may be the end of a line, which the next part has whole.
+                # Skip the first line, which may be incomplete. The next page reads all of it.
                 for line in reversed(lines[1:] if start and len(lines) > 1 else lines):
                     try:
                         entry = decode_entry(line)

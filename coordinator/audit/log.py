@@ -47,7 +47,7 @@ class AuditLog:
     """Records events, and finds them again."""
 
     def __init__(self, path: Path, limits: Limits, now_ms: Callable[[], int] = _machine_ms) -> None:
-        """`now_ms` returns the time of entries, since 1970."""
+        """`now_ms` returns the timestamp for new entries, in milliseconds since 1970."""
         self._now_ms = now_ms
         self._files = AuditFiles(path, limits)
         self._different_max = limits.audit_entries_per_min_max
@@ -73,7 +73,8 @@ class AuditLog:
             return
         recent = self._recent[event.kind]
         if event not in recent and len(recent) >= self._different_max:
-            # So that one client can't hide the others, each still has an entry of its own, up to a further limit.
+            # Beyond the limit, each client gets one summary entry, so that no client can hide the others. Beyond twice
+            # the limit, all clients share one entry.
             client = event.client if len(recent) < 2 * self._different_max else ""
             event = Event(kind=event.kind, client=client, result=FURTHER)
         repeats = recent.get(event)
@@ -130,14 +131,15 @@ class AuditLog:
         if not position:
             self.end_period()
             if self._writing is not None:
-                # When it ends, the rest of the queue is written, and that before the thread begins to search.
+                # When this write ends, the rest of the queue goes to the thread, which writes it before it searches.
                 await asyncio.wait({self._writing})
         return await self._read(partial(self._files.search, query, position))
 
     async def search_back(self, query: Query, limit: int, position: str = "") -> Page:
         """Returns the newest matching entries before a position; see `AuditFiles.search_back`.
 
-        Repeats of this period are missing: a client that polls would otherwise end each period early.
+        The repeat counts of the current period are not included. Writing them out would let a client that polls end
+        each period early.
         """
         if self._writing is not None:
             await asyncio.wait({self._writing})
