@@ -4,8 +4,8 @@ from __future__ import annotations
 
 
 def fault_of(key: bytes, document: bytes | None, schema: bytes) -> str:
-    """Returns why a document does not fit; empty if it does. See `checks.check`."""
-    # The node itself does not need the library, which takes much memory.
+    """Returns why a document violates its schema, or an empty string if it is valid. See `checks.check`."""
+    # Imported here, because the node's own process does not need the library, which takes much memory.
     from coordinator_common.configuration.schemas.checks import Unfit, check
 
     try:

@@ -16,7 +16,7 @@ CHECK_S = 2.0
 
 
 class Prover:
-    """Has documents checked by the worker processes."""
+    """Validates documents in the worker processes."""
 
     def __init__(self, workers: Workers) -> None:
         self._workers = workers
@@ -24,8 +24,8 @@ class Prover:
     async def prove(self, write: Write, get: Get, rights: Rights) -> Write:
         """Returns a write with proofs for all documents in it that fit their schemas.
 
-        `get`: returns a key. `rights`: those of the author. Raises RequestError if the write can't be applied, because
-        a document does not fit.
+        `get` looks up a key, and `rights` are the permissions of the write's author. Raises RequestError if the write
+        can't be applied because a document violates its schema.
         """
         written = {(put.key, put.value) for put in puts_in(write.op) if not put.keep_value}
         _require_documents(write, rights)
@@ -45,12 +45,12 @@ class Prover:
                 name = _shown(schema_key(key))
                 faults.append((key, f"only users who may read {name} are told why"))
         if set(proofs) <= set(write.proofs):
-            # It was refused although it had all these proofs.
+            # The write was already refused with all these proofs, so proposing it again would not help.
             raise _unfit(*(faults[0] if faults else (b"", "a document does not fit its schema")))
         return msgspec.structs.replace(write, proofs=tuple(proofs))
 
     async def _ask(self, user: str, key: bytes, document: bytes | None, schema: bytes) -> str:
-        """Returns why a document does not fit; empty if it does."""
+        """Returns why a document violates its schema, or an empty string if it is valid."""
         try:
             return await self._workers.run(user, fault_of, key, document, schema, limit_s=CHECK_S)
         except RequestError as error:
@@ -62,7 +62,8 @@ class Prover:
 def _require_documents(write: Write, rights: Rights) -> None:
     """Raises RequestError unless the author may read the documents whose schemas it writes.
 
-    Whether a schema is accepted shows whether its document fits, and so, bit by bit, the document.
+    A schema is only accepted if its document is valid. So by trying many schemas, a user could work out the document's
+    content.
     """
     for put in puts_in(write.op):
         if put.key.startswith(SCHEMAS + DOCUMENTS):
