@@ -7,6 +7,6 @@ __version__ = "0.5.0"
 
 _BUNDLED = os.path.join(os.path.dirname(__file__), "bundled")
 if os.path.isdir(_BUNDLED):
-    # Where it is installed, the server uses the client library of its own version, even if a separately installed
-    # raft-coordinator-client is what other programs import.
+    # An installed server uses its bundled client library, which has the server's version, even if other programs import
+    # a separately installed raft-coordinator-client.
     sys.path.insert(0, _BUNDLED)

@@ -6,7 +6,7 @@ from coordinator import signals
 
 
 def main() -> None:
-    """Runs the command. Signals are handled first, because the imports take a while."""
+    """Runs the command. Signal handlers are installed first, because the imports take a while."""
     signals.prepare(sys.argv[1:])
     from coordinator import cli
 

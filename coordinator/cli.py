@@ -33,8 +33,9 @@ SWITCH_INTERVAL_S = 0.0005
 """How long a thread that encodes a snapshot may block the event loop: a tenth of Python's default."""
 
 UNUSED_EXTRAS = ("colorama", "cryptography", "greenlet", "rich")
-"""PySyncObj and structlog import these if they can, for features of their own that a node does not use. With TLS, it
-may import cryptography later.
+"""Optional packages that PySyncObj and structlog would import for features that a node does not use.
+
+A node with TLS may still import cryptography later.
 """
 
 COMMANDS = {
@@ -65,7 +66,8 @@ class Program(KnowsHabits):
     """The command group. It prints errors as one line, and exits with the matching code."""
 
     def __call__(self, args: Sequence[str] | None = None, *more: Any, **options: Any) -> Any:
-        # The script of an editable installation may be older than `__main__.main`, and then begins here.
+        # The launcher of an older editable installation calls this object directly instead of `__main__.main`, so the
+        # signal handlers are installed here too.
         signals.prepare(sys.argv[1:] if args is None else args)
         return super().__call__(args, *more, **options)
 
@@ -111,7 +113,7 @@ def main() -> None:
         # SIGTERM has no default action in the first process of a container.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     if sys.platform == "linux":
-        # The image's entry point blocks it until here.
+        # The image's entry point blocks SIGTERM until here.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 
@@ -137,14 +139,15 @@ def _setting_flags(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--force-new-cluster",
     is_flag=True,
-    help="Make this node, the last surviving member, the only member of a new cluster. Works once on a machine, "
-    "and not at the first start after a restore.",
+    help="Make this node, the last surviving member, the only member of a new cluster. The flag takes effect only "
+    "once on a machine, and is ignored at the first start after a restore.",
 )
 def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> None:
     """Runs one node until it is interrupted.
 
-    Without options, it is a cluster of one that listens on loopback. Settings also come from the TOML file and from
-    environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists them all.
+    Without options, the node forms a single-node cluster and listens on loopback. Settings also come from the TOML file
+    and from environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists
+    them all.
 
     SIGHUP reloads the certificates. docs/reference/signals.md lists the other signals.
     """

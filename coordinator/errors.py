@@ -2,10 +2,10 @@
 
 CoordinatorError
 ├── ConfigError           the configuration is invalid; the message says what to change
-│   └── NotYet            the network is not as the configuration says, but may become so
+│   └── NotYet            a configured name, address or cluster is not available yet
 ├── FatalError            this node must stop: continuing could break a guarantee
 │   ├── DamageError       data on disk is damaged
-│   │   └── NewerFormat   it was written by a later release
+│   │   └── NewerFormat   the data was written by a later release
 │   ├── HistoryForked     this node has committed entries that its leader lacks
 │   ├── MemberRemoved     this node was removed from its cluster
 │   └── FolderReplaced    this node runs with another data folder than before
@@ -25,7 +25,7 @@ from coordinator_common.statuses import Status as Status
 ENDED_BY_SERVER = "ended by the server"
 """The message with which a task is cancelled if the server ends its call although the client may be alive."""
 INTERNAL_MESSAGE = "internal error; the member's log has more"
-"""What a client is told about an unexpected exception."""
+"""The message that a client gets for an unexpected exception."""
 
 
 class CoordinatorError(Exception):
@@ -37,7 +37,7 @@ class ConfigError(CoordinatorError):
 
 
 class NotYet(ConfigError):
-    """A name, an address or the cluster is not there. That may pass, so the node should be started again."""
+    """A host name, an address or the cluster is unavailable. This may be temporary, so restarting the node may help."""
 
 
 def listen_error(message: str, cause: Exception) -> ConfigError:
@@ -53,8 +53,8 @@ class FatalError(CoordinatorError):
 class DamageError(FatalError):
     """Data on disk is damaged; the message names the file.
 
-    `file` and `offset`, in bytes, give the place, if known. What to do depends on what other copies exist, and is added
-    by the command that prints the error (`tools/recovery/advice.py`).
+    `file` and `offset`, in bytes, give the place, if known. The advice for the operator depends on what other copies
+    exist, and is added by the command that prints the error (`tools/recovery/advice.py`).
     """
 
     def __init__(self, message: str, file: str = "", offset: int | None = None) -> None:
@@ -75,7 +75,7 @@ class NewerFormat(DamageError):
 
 
 class HistoryForked(FatalError):
-    """This node has committed entries that its leader lacks. As with DamageError, what to do is added later."""
+    """This node has committed entries that its leader lacks. As with DamageError, advice is added later."""
 
 
 class MemberRemoved(FatalError):
@@ -94,7 +94,7 @@ REPLACEMENT_STEPS = (
 
 
 class FolderReplaced(FatalError):
-    """Other members know this member with another data folder."""
+    """The other members remember that this member ran with a different data folder."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -107,12 +107,12 @@ class FolderReplaced(FatalError):
 class RequestError(CoordinatorError):
     """One request failed.
 
-    `status` is the gRPC status, `reason` a stable word in upper case for programs, `details` has strings that belong to
+    `status` is the gRPC status, `reason` is a stable upper-case code for programs, `details` has strings that belong to
     the reason, and the message is for people.
     """
 
     refused: Callable[[str], None] | None = None
-    """Records a refusal; called with the address of the client by the server that sends the error."""
+    """A callback that records the refusal. The server that sends the error calls it with the client's address."""
 
     def __init__(
         self, status: Status, reason: str, message: str, details: Mapping[str, str] | None = None
@@ -125,7 +125,7 @@ class RequestError(CoordinatorError):
 
 
 def permission_denied(why: str) -> RequestError:
-    """Returns the error for a user without a right. `why` may only name keys that the request has named."""
+    """Returns the error for a missing permission. `why` may only name keys that the request has named."""
     return RequestError(
         Status.PERMISSION_DENIED,
         "PERMISSION_DENIED",
@@ -147,7 +147,7 @@ def partly_applied(error: RequestError) -> OutcomeUnknown:
 
 
 def unknown_command() -> RequestError:
-    """Returns the error for a command that one of the checks has no case for."""
+    """Returns the error for a command whose type a validation or permission check does not handle."""
     return RequestError(
         Status.INTERNAL,
         "INTERNAL",
@@ -179,7 +179,7 @@ def too_large(what: str, size: int, size_max: int) -> RequestError:
 
 
 def too_many_bytes(what: str, size_bytes: int, size_bytes_max: int) -> RequestError:
-    """Like `too_large`, for a size."""
+    """Like `too_large`, for a size in bytes."""
     return _exceeded(f"{what} is {over_limit(size_bytes, size_bytes_max)}", size_bytes_max)
 
 

@@ -14,19 +14,22 @@ import structlog
 
 PERIOD_S = 10.0
 LINES_MAX = 10
-"""For each setting in a period, and one for each client. The next line counts those that were left out."""
+"""The maximum number of lines per setting and period.
+
+The same line is logged only once per client and period. The next line that is logged says how many were suppressed.
+"""
 
 log = structlog.get_logger()
 
 
 class Excess(NamedTuple):
-    """What was beyond a limit. None: that figure is not known."""
+    """Describes how a limit was exceeded. `size` and `limit` are None if they are not known."""
 
     what: str
     size: int | None = None
     limit: int | None = None
     setting: str = ""
-    """Empty: the limit is fixed."""
+    """The name of the setting for the limit. It is empty if the limit is not configurable."""
 
 
 class Link(Protocol):
@@ -46,7 +49,7 @@ _periods: dict[str, _Period] = {}
 
 
 def report_closed(client: str, excess: Excess) -> None:
-    """Logs that the connection of the client at an address is closed."""
+    """Logs that a client's connection is closed because of a limit. `client` is the client's address."""
     fields = excess._asdict() | {"setting": excess.setting or None}
     _report(
         "a client is disconnected because of a limit", excess.setting, client, excess.what, fields
@@ -54,12 +57,12 @@ def report_closed(client: str, excess: Excess) -> None:
 
 
 def report_refused_handshake(client: str, reason: str) -> None:
-    """Logs why the client at an address gets no TLS connection."""
+    """Logs why a client's TLS handshake was refused. `client` is the client's address."""
     _report("refused a client's TLS handshake", "TLS", client, reason, {"reason": reason})
 
 
 def _report(event: str, group: str, client: str, what: str, fields: dict[str, Any]) -> None:
-    """Logs a line, unless its group has had the same one, or too many, in this period."""
+    """Logs a line, unless it repeats a line of this period, or its `group` has reached `LINES_MAX`."""
     now, line = time.monotonic(), (client, what)
     period = _periods.setdefault(group, _Period(now))
     if now - period.began >= PERIOD_S:
@@ -75,6 +78,6 @@ def _report(event: str, group: str, client: str, what: str, fields: dict[str, An
 
 
 def address_of(link: Link) -> str:
-    """Returns the IP address of a client; empty if it is not known any more."""
+    """Returns the IP address of a client, or an empty string if it is not known any more."""
     address = link.get_extra_info("peername")
     return str(address[0]) if isinstance(address, tuple) else ""

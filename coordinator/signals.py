@@ -1,4 +1,4 @@
-"""What SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 do to the command `coordinator`; see docs/reference/signals.md.
+"""Handles SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 for the command `coordinator`; see docs/reference/signals.md.
 
 This module imports little, because SIGHUP kills the process until `prepare` has run.
 """
@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 SERVICES = ("serve", "agent", "bridge-consul", "bridge-eureka")
 """The commands for which SIGHUP means a reload. For the others, it means that their terminal has closed."""
 _UNUSED = (signal.SIGUSR1, signal.SIGUSR2)
-"""Hooks that rotate logs send these."""
+"""Signals that have no effect. They must not kill the process, because log rotation hooks send them."""
 _STANDARD_ERROR = 2
 
 _reload_requested = False
@@ -33,7 +33,8 @@ def prepare(arguments: Sequence[str]) -> None:
 
 def _survive(number: int, handler: Callable[..., None]) -> None:
     signal.signal(number, handler)
-    # Python removes its handlers before it frees the memory, which takes long after a large state.
+    # Ignore the signal during exit. Python removes its handlers before it frees the memory, which takes long if the
+    # state was large.
     atexit.register(signal.signal, number, signal.SIG_IGN)
 
 
@@ -43,7 +44,7 @@ def _request_reload(*_: object) -> None:
 
 
 async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:
-    """Calls `reload` after SIGHUP, also after one that arrived during the start. Runs until it is cancelled.
+    """Calls `reload` after SIGHUP, even if the signal arrived during startup. Runs until it is cancelled.
 
     All signals that arrive during a reload cause one further reload.
     """
@@ -56,7 +57,7 @@ async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:
         _request_reload()
         loop.call_soon_threadsafe(arrived.set)
 
-    # When a handler of the event loop is removed, the signal kills the process again.
+    # `loop.add_signal_handler` is not used, because after such a handler is removed, SIGHUP would kill the process.
     before = signal.signal(signal.SIGHUP, wake)
     try:
         while True:

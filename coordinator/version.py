@@ -4,4 +4,4 @@ from coordinator import __version__
 from coordinator_common.commit import with_commit
 
 BUILD = with_commit(__version__)
-"""Read at the start, as a checkout may move on while the node runs."""
+"""The version and its commit. They are read at startup, because a Git checkout may change while the node runs."""
