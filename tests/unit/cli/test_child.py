@@ -217,7 +217,7 @@ def test_a_daemon_outlives_a_command_that_ends_by_itself() -> None:
 
 @pytest.mark.ci
 def test_without_proc_the_process_group_is_ended() -> None:
-    run = "from coordctl import descendants; descendants.visible = bool; " + RUN
+    run = "from coordctl.processes import descendants; descendants.visible = bool; " + RUN
     with wrapping("sleep 60 & echo ready; wait", run=run) as running:
         running.terminate()
         running.communicate(timeout=20)
