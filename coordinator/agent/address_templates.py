@@ -17,7 +17,7 @@ _LOCAL = (
     "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4 "
     "::/127 ::ffff:0:0/96 2001:db8::/32 2001:10::/28 fe80::/10"
 )
-"""What RFC 6890 calls not forwardable."""
+"""The networks that RFC 6890 marks as not forwardable."""
 _RFCS = {
     "1918": "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16",
     "3927": "169.254.0.0/16",
@@ -59,7 +59,7 @@ _ATTRIBUTES: dict[str, Callable[[Assigned], str]] = {
 def evaluate(text: str, assigned: Sequence[Assigned], private: Callable[[], str]) -> str:
     """Returns a setting with its templates replaced. Raises ConfigError.
 
-    `private`: returns the result of `GetPrivateIP` on a host without a private address.
+    `private` is a function that supplies the result of `GetPrivateIP` on a host without a private address.
     """
 
     def replace(template: re.Match[str]) -> str:
@@ -97,7 +97,7 @@ def _source(words: list[str], found: list[Assigned]) -> list[Assigned] | str:
         case ["GetPrivateIP" | "GetPublicIP" | "GetPrivateIPs" | "GetPublicIPs" as name]:
             chosen = _source([name.partition("IP")[0] + "Interfaces"], found)
         case ["GetInterfaceIP" | "GetInterfaceIPs" as name, pattern]:
-            # The pattern `eth0` also matches `veth0a`.
+            # Prefer an interface with exactly this name, because the pattern `eth0` also matches `veth0a`.
             named = [each for each in found if each.name == pattern]
             chosen = _sorted("type,size", named or [*filter(_test("name", pattern), found)])
             if name == "GetInterfaceIP":
@@ -148,7 +148,8 @@ def _test(selector: str, wanted: str) -> Test:
             versions = [{"ip": (4, 6), "ipv4": (4,), "ipv6": (6,)}[each] for each in choices]
             return lambda each: any(each.address.version in some for some in versions)
         case "flag" | "flags":
-            # As in Consul: all of the interface's flags, or any of the address's kinds.
+            # As in Consul, an address matches if its interface has all the named flags, or if the address is of any of
+            # the named kinds.
             mask = sum({FLAGS[each] for each in choices if each not in _KINDS})
             kinds = [_KINDS[each] for each in choices if each in _KINDS]
             return lambda each: (mask and each.flags & mask == mask) or any(k(each) for k in kinds)

@@ -1,4 +1,4 @@
-"""Turns the addresses in Consul's settings into those that an agent binds, announces and connects to."""
+"""Derives from Consul's settings the addresses that an agent binds, advertises and connects to."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ CONSUL_PORT = 8500
 
 
 def with_port(address: str, port: int) -> tuple[str, int]:
-    """Returns host and port of an address that may have none. Raises ConfigError."""
+    """Splits an address into host and port, using `port` as the default. Raises ConfigError."""
     try:
         if pack_address(address.strip("[]")):
             return address.strip("[]"), port
@@ -24,7 +24,10 @@ def with_port(address: str, port: int) -> tuple[str, int]:
 
 
 def nodes_of(given: str, joined: Sequence[str]) -> list[tuple[str, int]]:
-    """Returns where the nodes serve Consul's API: the option, or else the hosts in `retry_join`. Raises ConfigError."""
+    """Returns the addresses at which the nodes serve Consul's API. Raises ConfigError.
+
+    `given` is the value of `--nodes`. If it is empty, the hosts in `joined` (from `retry_join`) are used.
+    """
     if given:
         return [with_port(each.strip(), CONSUL_PORT) for each in given.split(",")]
     if not joined or any("provider=" in each for each in joined):
@@ -57,7 +60,10 @@ def expand(text: str, nodes: Sequence[tuple[str, int]]) -> list[str]:
 
 
 def announced(settings: Sequence[str], nodes: Sequence[tuple[str, int]]) -> str:
-    """Returns the address of the host: the first that is set, or else the one from which it reaches the nodes."""
+    """Returns the address that the host advertises, which is the first address in `settings` that is not a wildcard.
+
+    The default is the address from which the host reaches the nodes.
+    """
     given = (address for text in settings for address in expand(text, nodes))
     return next((each for each in given if not is_wildcard(each)), "") or towards(nodes)
 
@@ -68,7 +74,7 @@ def towards(nodes: Sequence[tuple[str, int]]) -> str:
         try:
             family, _, _, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
             with socket.socket(family, socket.SOCK_DGRAM) as probe:
-                # Sends nothing.
+                # Connecting a UDP socket only selects a route; no packet is sent.
                 probe.connect(place)
                 return str(probe.getsockname()[0])
         except (OSError, UnicodeError):

@@ -36,7 +36,7 @@ DNS_PORT = 53
 
 
 class Link(NamedTuple):
-    """The options that Consul does not have."""
+    """The command-line options for the connection to the cluster. Consul's own agent does not have them."""
 
     nodes: str
     insecure: bool
@@ -44,10 +44,10 @@ class Link(NamedTuple):
 
 
 class Plan:
-    """An agent that is about to start."""
+    """The validated configuration from which an agent is started."""
 
     def __init__(self, read: Callable[[], Sequence[Source]], link: Link) -> None:
-        """`read`: returns the files, now and for each reload. Raises ConfigError."""
+        """Calls `read` for the parsed configuration files, now and at each reload. Raises ConfigError."""
         self._read = read
         sources = read()
         self.options = options = config.options_in(sources, set())
@@ -87,7 +87,7 @@ class Plan:
             raise ConfigError("node_id must be a UUID") from None
 
     def _evaluated(self, loaded: config.Config) -> config.Config:
-        """Returns a configuration without templates in the further addresses of the host."""
+        """Returns the configuration with the address templates evaluated in the options of `config.ADVERTISED`."""
         found = {
             name: "".join(addresses.evaluated(getattr(loaded.options, name), self._nodes)[:1])
             for name in config.ADVERTISED
@@ -101,7 +101,7 @@ class Plan:
         return [(host, port) for host in dict.fromkeys(hosts) if port > 0]
 
     def host(self) -> AgentHost:
-        """Returns the host; call it in the event loop. Raises ConfigError."""
+        """Creates the `AgentHost`. This method must be called in the event loop. Raises ConfigError."""
         kept = self._folder.node_id()
         try:
             identity = self._identity._replace(id=self._node_id or str(uuid.UUID(kept)))
@@ -116,11 +116,14 @@ class Plan:
         return self._evaluated(config.load(self._read(), remembered))
 
     def run(self, paths: Sequence[str]) -> None:
-        """Runs the agent in this process. `paths`: of its files and folders. Raises ConfigError or FatalError."""
+        """Runs the agent in this process. Raises ConfigError or FatalError.
+
+        `paths` are the configuration files and folders that `auto_reload_config` watches.
+        """
         options, monitors = self.options, Monitors()
         logs.configure(LEVELS[options.log_level.lower()], "json" if options.log_json else "text")
         structlog.get_config()["processors"].insert(-1, monitors)
-        # Each blocking query takes two.
+        # Raise the limit on open files, because each relayed blocking query needs two sockets.
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         with contextlib.suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 65_536), most))
@@ -136,7 +139,7 @@ class Plan:
 def _tls_of(
     options: config.Options, nodes: Sequence[Address], insecure: bool, needs_tls: bool
 ) -> Tls | None:
-    """Returns the certificates: from the variables of `coordctl`, or else from Consul's settings."""
+    """Returns the TLS settings. The environment variables of `coordctl` take precedence over Consul's settings."""
     found = asdict(Tls.from_environment() or Tls())
     sections = options.tls_sections
     for name in ("ca_file", "cert_file", "key_file"):

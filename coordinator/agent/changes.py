@@ -44,12 +44,12 @@ class Changes:
     async def _change(
         self, token: str, edit: Callable[[Registry], object], *ids: str
     ) -> web.Response:
-        """Applies a change. The caller needs the right to `ids`, and to all present services that it touches."""
+        """Applies a change if the caller may write `ids` and every existing service that the change affects."""
 
         async def approve(new: Registry) -> None:
             await self._rights.require(token, *ids, *new.differences(self._host.registry))
 
-        # A caller that hangs up must not leave half of a change.
+        # Shield the change, so that it is not left half done if the caller disconnects.
         await asyncio.shield(self._host.change(edit, approve, token))
         return reply()
 

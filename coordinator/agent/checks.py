@@ -28,16 +28,22 @@ from coordinator.gateways.consul.services.declared_checks import reported
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 
 FIRST_RUN_S = 1.0
-"""First runs are spread over this time."""
+"""Each check first runs after a random delay of up to this time, to spread the load."""
 RESTORED_S_MAX = 60.0
-"""How long a result counts after it was saved, unless its check runs again. A TTL check has its own deadline."""
+"""How long a restored result stays valid after it was saved, unless its check runs again.
+
+A TTL check has its own deadline.
+"""
 CLOCK_STEP_S_MAX = 1.0
 """Saved results are discarded if their time lies more than this far in the future.
 
 The system's clock was then set back, so their age is unknown.
 """
 ALIAS_WAIT_S = 30.0
-"""A lost right does not end a blocking query, so an alias of another host notices it after this time."""
+"""The wait time of the blocking queries with which an alias check follows another host.
+
+Losing a right does not end a blocking query, so the alias only notices the loss after this time.
+"""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
 _EXPIRED = InstanceState("critical", "TTL expired")
 _OUTDATED = InstanceState("critical", "The check has not run since the agent restarted.")
@@ -62,14 +68,17 @@ class Running:
         given = {n: v for n, v in msgspec.structs.asdict(check.definition).items() if v}
         basis = (TTL, check.service_id) if self.type == TTL else (subject, given)
         self.basis = hashlib.sha256(msgspec.json.encode(basis, enc_hook=int)).hexdigest()
-        """A saved result only applies if this digest is equal. The definition itself may contain secrets."""
+        """A digest of what the check examines. A saved result is only restored if it has the same digest.
+
+        The check's definition is not saved with the result, because it may contain secrets.
+        """
         self.initial = self.result = reported(check.definition.status, "")
         self.published = self.result
-        """The result for the catalog, where a change of only the output is put off."""
+        """The result that is written to the catalog. It follows `result` with a delay if only the output changes."""
         self.counter = ResultCounter.of(self.plan, None, self.initial.status)
         self.pace = NotePace()
         self.expires_at = math.inf
-        """The deadline of the result, on the loop's clock. Reports and restored results have one."""
+        """The deadline of the result, on the loop's clock. Only TTL results and restored results expire."""
         self.task: asyncio.Task[None] | None = None
         self.expiry: asyncio.TimerHandle | None = None
         self.removal: asyncio.TimerHandle | None = None
@@ -82,7 +91,7 @@ class Running:
         self.expires_at = expires_at
 
     def extended(self, deadline: float, old_ttl_s: float, now: float) -> float:
-        """Returns a report's deadline, postponed by as much as the TTL has grown, unless it has passed."""
+        """Postpones a TTL result's deadline by as much as the TTL has grown. A past deadline is returned as is."""
         return deadline + max(self.ttl_s - old_ttl_s, 0) if deadline > now else deadline
 
     def stop(self) -> None:
@@ -116,7 +125,7 @@ class Checks:
         self._registry = Registry()
         self._tasks: set[asyncio.Task[None]] = set()
         self._aliases: list[Running] = []
-        """Those whose targets are on this host."""
+        """The alias checks whose targets are on this host."""
         self.running: dict[str, Running] = {}
         self.output_delay_s = 0.0
 
@@ -161,7 +170,7 @@ class Checks:
         self.update(registry)
 
     def expire_restored(self) -> None:
-        """Ends the restored results that no run has confirmed yet, except for the reports of TTL checks."""
+        """Expires the restored results that no run has confirmed yet, except for the reports of TTL checks."""
         for running in self.running.values():
             if running.type != TTL and running.expires_at < math.inf:
                 self._expire(running)
@@ -201,7 +210,7 @@ class Checks:
         await self._prober.close()
 
     def report(self, running: Running, result: InstanceState) -> None:
-        """Takes a fresh result, from a run of the check or from the program that reports to a TTL check."""
+        """Records a fresh result, from a run of the check or from the program that reports to a TTL check."""
         self._plan_expiry(running, math.inf)
         self._set(running, result)
 
@@ -219,7 +228,8 @@ class Checks:
         if running.type == TTL:
             self._set(running, _EXPIRED)
         elif running.result.status != "critical":
-            # The initial status is no substitute, because `passing` would keep a dead program in the lists.
+            # Turn critical instead of returning to the initial status, which may be `passing` and would keep a dead
+            # program listed as healthy.
             running.counter.status = None
             self._set(running, _OUTDATED)
 
@@ -282,7 +292,10 @@ class Checks:
         return reported(_OF_EXIT_CODE.get(code, "critical"), output)
 
     def _mirror(self) -> None:
-        """Updates the aliases of this host. They leave other aliases out: two could mirror each other for ever."""
+        """Updates the alias checks whose targets are on this host.
+
+        An alias ignores other aliases, because two of them could otherwise mirror each other forever.
+        """
         for alias in self._aliases:
             ids = {HOST, alias.check.definition.alias_service}
             found = [
@@ -311,7 +324,10 @@ class Checks:
                     self.report(alias, _mirrored(found or ["critical"]))
 
     async def _mirror_presence(self, alias: Running, of_node: InstanceState) -> None:
-        """For a service that shows no checks: it may have none, or be gone, or be hidden from the token."""
+        """Updates an alias whose target service shows no checks, by watching whether the catalog lists the service.
+
+        Such a service may have no checks, but it may also be gone, or hidden from the token.
+        """
         async for reply in self._follow_node(alias, "catalog"):
             if reply.status != 403:
                 node = msgspec.json.decode(reply.body)

@@ -12,28 +12,53 @@ from coordinator_common.habits import for_flag
 from coordinator_common.quick_imports import quick_imports
 
 _UNUSED = ("colorama", "cryptography", "greenlet", "rich")
-"""structlog would import these, which takes memory."""
+"""Optional dependencies of structlog. The agent blocks their import to save memory."""
 
 _SHOWN = {
-    "data-dir": ("DIR", "Where the agent keeps its id, and what is registered through its API."),
-    "node": ("NAME", "The name of the host; by default, its host name."),
-    "datacenter": ("NAME", "Join only a cluster with this `consul_datacenter`."),
-    "advertise": ("IP", "The address of the host; by default, the one that reaches the nodes."),
-    "bind": ("IP", "The same, if -advertise is not given."),
-    "client": ("IP", "Where the API and DNS are served; by default, at 127.0.0.1."),
-    "log-level": ("LEVEL", "debug, info, warn or error."),
-    "retry-join": ("HOST", "The host of a node."),
-    "node-meta": ("KEY:VALUE", "Metadata of the host."),
-    "http-port": ("PORT", "Of the API; by default 8500, -1: none."),
-    "dns-port": ("PORT", "Of DNS; by default 8600, -1: none."),
-    "enable-local-script-checks": ("[BOOL]", "Run the script checks in the files."),
+    "data-dir": (
+        "DIR",
+        "The folder in which the agent stores its id, and the services and checks registered through its API.",
+    ),
+    "node": (
+        "NAME",
+        "The name of this host in the catalog. The default is the machine's host name.",
+    ),
+    "datacenter": (
+        "NAME",
+        "Join the cluster only if its `consul_datacenter` setting has this value.",
+    ),
+    "advertise": (
+        "IP",
+        "The address of this host in the catalog. The default is the address from which the host reaches the "
+        "nodes.",
+    ),
+    "bind": (
+        "IP",
+        "The address of this host in the catalog, used only if --advertise is not given.",
+    ),
+    "client": (
+        "IP",
+        "The address at which the agent serves the HTTP API and DNS. The default is 127.0.0.1.",
+    ),
+    "log-level": ("LEVEL", "The lowest level to log: debug, info, warn or error."),
+    "retry-join": (
+        "HOST",
+        "The host of a cluster node, used if --nodes is not given. Can be repeated.",
+    ),
+    "node-meta": (
+        "KEY:VALUE",
+        "An entry for this host's metadata in the catalog. Can be repeated.",
+    ),
+    "http-port": ("PORT", "The port of the HTTP API. The default is 8500; -1 disables the API."),
+    "dns-port": ("PORT", "The port of the DNS server. The default is 8600; -1 disables DNS."),
+    "enable-local-script-checks": ("[BOOL]", "Allow script checks in the configuration files."),
 }
-"""The flags that the help shows, of those that stand for a setting."""
+"""The metavar and help text of flags that stand for Consul settings. Other such flags are hidden from `--help`."""
 _KINDS: dict[type, dict[str, Any]] = {
     str: {},
     int: {"type": int},
     list: {"multiple": True},
-    # As in Go, `=false` may follow.
+    # As in Go programs, a boolean flag accepts an optional value, such as `=false`.
     bool: {"type": bool, "is_flag": False, "flag_value": True},
 }
 
@@ -52,7 +77,7 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
-    """Returns the flags as the content of a file."""
+    """Converts command-line flags to settings, structured like the content of a configuration file."""
     found: dict[str, Any] = {}
     for flag, (setting, kind) in flags().items():
         value = given[flag.replace("-", "_")]
@@ -73,13 +98,28 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
     default="",
     metavar="HOST:PORT,...",
     envvar="COORDINATOR_AGENT_NODES",
-    help="The `consul_address` of each node, also from COORDINATOR_AGENT_NODES; by default, the hosts in retry_join, "
-    "at port 8500.",
+    help="The `consul_address` of each cluster node. Can also be set with COORDINATOR_AGENT_NODES. The default is "
+    "the hosts in retry_join, at port 8500.",
 )
-@_option("config-dir", multiple=True, metavar="DIR", help="A folder with .json and .hcl files.")
-@_option("config-file", multiple=True, metavar="FILE", help="Such a file; read after the folders.")
+@_option(
+    "config-dir",
+    multiple=True,
+    metavar="DIR",
+    help="A folder with .json and .hcl configuration files.",
+)
+@_option(
+    "config-file",
+    multiple=True,
+    metavar="FILE",
+    help="A .json or .hcl configuration file. It is read after the folders of --config-dir.",
+)
 @_option("config-format", type=click.Choice(["hcl", "json"]), hidden=True)
-@_option("hcl", multiple=True, metavar="TEXT", help="Further settings.")
+@_option(
+    "hcl",
+    multiple=True,
+    metavar="TEXT",
+    help="Additional settings in HCL, applied after the configuration files.",
+)
 @_setting_options
 @click.option(
     "--ttl",
@@ -96,8 +136,8 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
 def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) -> None:
     """Takes the place of `consul agent` on a host: serves Consul's API and DNS, and runs the host's checks.
 
-    SIGHUP reloads the files. docs/clients/consul-agent.md describes it. docs/reference/agent-settings.md lists
-    Consul's further flags.
+    SIGHUP reloads the configuration files. docs/clients/consul-agent.md describes the agent.
+    docs/reference/agent-settings.md lists the other Consul flags that it accepts.
     """
     for flag in ("dev", "server"):
         if given[flag]:

@@ -140,13 +140,13 @@ class Options(Certificates):
                 "only deny, extend-cache and async-cache are supported as `down_policy`"
             )
         for kind, token in self.tokens.items():
-            # The recovery token is never sent.
+            # The recovery token is never sent to a node, so it need not be valid in an HTTP header.
             if kind != "agent_recovery":
                 check_token(token, kind)
 
     @property
     def tokens(self) -> dict[str, str]:
-        """By their kinds, which are their names in `acl.tokens` of today's Consul."""
+        """The configured tokens by kind. A kind is the token's name in `acl.tokens` in current Consul versions."""
         given = self.acl.tokens
         return {
             "default": given.default or self.acl_token,
@@ -169,7 +169,7 @@ class Options(Certificates):
 
     @property
     def down_policy(self) -> str:
-        """Empty: none."""
+        """The policy for tokens while the cluster is unreachable, or an empty string if no policy applies."""
         return self.acl.down_policy or self.acl_down_policy or "extend-cache" * self.denies
 
     @property
@@ -179,7 +179,7 @@ class Options(Certificates):
 
     @property
     def tls_sections(self) -> tuple[Certificates, ...]:
-        """For connections to the nodes; the first takes precedence."""
+        """The sections with TLS settings for connections to the nodes. Earlier sections take precedence."""
         return self.tls.internal_rpc, self.tls.defaults, self
 
     @property
@@ -196,7 +196,7 @@ ADVERTISED = {
     "advertise_addr_wan_ipv4": "wan_ipv4",
     "advertise_addr_wan_ipv6": "wan_ipv6",
 }
-"""The options with further addresses of the host, and their tags."""
+"""Maps each option that sets an additional address of the host to that address's tag in `TaggedAddresses`."""
 RELOADED = (
     "node_meta",
     "tagged_addresses",
@@ -222,7 +222,7 @@ RELOADED = (
 
 @dataclass(frozen=True)
 class Config:
-    """All that the files and options say."""
+    """The agent's complete configuration, from its files and command-line options."""
 
     options: Options
     registry: Registry
@@ -238,7 +238,7 @@ class Config:
 
 
 def load(sources: Sequence[Source], remembered: Registry) -> Config:
-    """Returns the configuration; its registry has what was registered through the API, too. Raises ConfigError."""
+    """Returns the configuration, including the API registrations in `remembered`. Raises ConfigError."""
     ignored: set[str] = set()
     options = options_in(sources, ignored)
     registry, watches = Registry(), []
@@ -268,9 +268,10 @@ def options_in(sources: Sequence[Source], ignored: set[str]) -> Options:
 def _add_service(registry: Registry, source: Source, block: dict[str, Any], scripts: bool) -> None:
     block = _given(block)
     checks = [
-        # In files, the id of a check may have either name.
+        # In files, the id of a check may be given as `id` or as `check_id`.
         {"check_id" if name == "id" else name: value for name, value in check.items()}
-        # Programs report to the ids that follow from this order, so it must stay, although Consul's differs.
+        # This order determines the generated check ids, which programs use in their reports. So the order must not
+        # change, although Consul uses a different one.
         for check in _checks(source._replace(content=block), "check", "checks")
     ]
     whole = block | {"check": None, "checks": checks}
@@ -298,7 +299,7 @@ def _checks(source: Source, *names: str) -> Iterator[dict[str, Any]]:
 
 
 def _names(block: dict[str, Any]) -> list[str]:
-    """Returns what a block is called, to find its line."""
+    """Returns the id or name of a block, by which `Source.error` finds the block's line."""
     named = {name.lower(): value for name, value in block.items()}
     return [str(named.get("id") or named.get("name") or "")]
 

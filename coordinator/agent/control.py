@@ -30,9 +30,9 @@ LEVELS = {
     "err": "error",
     "error": "error",
 }
-"""Ours for those of Consul, in rising order."""
+"""Maps Consul's log levels to ours, in order of rising severity."""
 LINES_MAX = 512
-"""That wait for a slow reader of the log; further ones are dropped."""
+"""The maximum number of log lines queued for a slow reader of `agent/monitor`. Further lines are dropped."""
 TOKEN_LENGTH_MAX = 4_096
 _OLD_KINDS = {
     "acl_token": "default",
@@ -74,7 +74,7 @@ def _rank(level: str) -> int:
 
 
 class Control:
-    """Serves the endpoints, to those who have the right to the agent."""
+    """Serves the endpoints to callers who may control the agent or read its log."""
 
     def __init__(
         self, host: AgentHost, rights: Rights, monitors: Monitors, stop: Callable[[], None]
@@ -121,7 +121,10 @@ class Control:
         return reply()
 
     async def join(self, request: web.Request) -> web.Response:
-        """There is nothing to do for a member of this cluster, and tokens must not go to another."""
+        """Succeeds without doing anything if the address belongs to this cluster, and fails otherwise.
+
+        The agent never joins another cluster on request, because it would send its tokens there.
+        """
         await self._rights.require_agent(token_of(request))
         host, address = self._host, request.match_info["name"]
         asked = host.nodes.ask("GET", "agent/members", token=host.own_token, repeatable=True)

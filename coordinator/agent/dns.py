@@ -53,14 +53,14 @@ from coordinator.plugins.interface import STALE
 
 ATTEMPT_S = 1.0
 PATIENCE_S = 1.5
-"""How long a query waits for the nodes before it gets the last answer. Resolvers give up after 2 s (RFC 8767)."""
+"""How long a query waits for the nodes before it gets a cached answer. Resolvers give up after 2 s (RFC 8767)."""
 SILENT_S = 10.0
-"""After a query has found all nodes silent, the last answers are served at once for this long, or until one replies."""
+"""After all nodes have timed out, cached answers are served without waiting for this long, or until a node replies."""
 QUESTIONS_MAX = 256
-"""In progress at the same time; further ones get SERVFAIL, or the last answer."""
+"""The maximum number of concurrent lookups. Further queries get a cached answer, or else SERVFAIL."""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
 REFUSED_S = 2.0
-"""How long a refused token is not sent again."""
+"""How long the agent waits before it retries a token that the cluster has refused."""
 LOG_PERIOD_S = 60.0
 
 _INFO = ServerInfo(DnsSettings().dns_udp_size_bytes_max)
@@ -73,7 +73,7 @@ log = structlog.get_logger()
 
 
 class Answers(Forwarder):
-    """Asks the cluster; and the recursors for names that are not its own."""
+    """Forwards DNS queries to the cluster, or to the recursors if the name is outside the agent's domains."""
 
     def __init__(self, host: AgentHost, recursors: Sequence[Address], tokens: KnownTokens) -> None:
         self._config = config = host.options.dns_config
@@ -89,7 +89,7 @@ class Answers(Forwarder):
         self._lookups: set[asyncio.Task[bytes | None]] = set()
         self._silent_until = -math.inf
         self._token = ""
-        """That with which the remembered answers were found."""
+        """The token with which the cached answers were fetched."""
         self._refused: dict[str, float] = {}
         """The token for DNS, if the cluster has refused it, with the time when it is tried again."""
         self._logged_at: dict[str, float] = {}
@@ -104,13 +104,16 @@ class Answers(Forwarder):
         return await super().ask(query, packet, stream=stream)
 
     async def close(self) -> None:
-        """Ends the lookups that have outlasted their queries."""
+        """Cancels the lookups that are still running after their queries were answered."""
         for lookup in self._lookups:
             lookup.cancel()
         await asyncio.gather(*self._lookups, return_exceptions=True)
 
     def _wishes(self, query: Query, stream: bool, own: Labels) -> dict[str, object]:
-        """Returns the parameters for the agent's settings. `own`: the domain that the name is in, if any."""
+        """Returns the request parameters that tell a node the agent's DNS settings.
+
+        `own` is the agent's domain that contains the queried name, or empty if the name is outside the domains.
+        """
         name = query.labels[: -len(own)]
         found: dict[str, object] = {**self._config.parameters(query, name, stream=stream)}
         if (domain := own or self._domain) != _USUAL_DOMAIN:
@@ -157,7 +160,8 @@ class Answers(Forwarder):
                 self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
                 self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
             elif isinstance(error, Unavailable) and clock() - began > ATTEMPT_S / 2:
-                # Nodes that fail at once delay nobody, so the next query may wait for them.
+                # Skip the wait only after slow failures. If the nodes fail at once, waiting for them does not delay the
+                # next query.
                 self._silent_until = clock() + SILENT_S
             return None
         if wishes and FOLLOWED not in reply.headers:
@@ -171,7 +175,7 @@ class Answers(Forwarder):
         return _marked(answer, query, stream) if STALE in reply.headers else answer
 
     def _remember(self, answer: bytes, query: Query, stream: bool) -> None:
-        """Keeps an answer. One that was shortened for a datagram does not replace the whole one."""
+        """Caches an answer. An answer that was shortened for UDP does not replace the complete answer."""
         _, flags, _, count, _, _ = HEADER.unpack_from(answer)
         limited = not (stream or query.edns) and 0 < self._config.udp_answer_limit <= count
         forms: list[str | int] = [_WHOLE]
@@ -181,7 +185,10 @@ class Answers(Forwarder):
             self._remembered.put((query.labels, query.type, form), answer, len(answer))
 
     def _last(self, query: Query, stream: bool) -> bytes | None:
-        """Returns the newest answer that is whole or was shortened to this query's size, or else any shortened one."""
+        """Returns the newest cached answer that is complete or was shortened to this query's size limit.
+
+        Falls back to an answer that was shortened to another size.
+        """
         age_s_max = min(self._age_s_max, self._tokens.age_s_max(self._token))
         *suitable, shortened = (
             self._remembered.get((query.labels, query.type, form), age_s_max)
@@ -200,7 +207,10 @@ class Answers(Forwarder):
         return _marked(write_answer(query, answer, _INFO, _room(query, stream)), query, stream)
 
     async def _find(self, packet: bytes, parameters: str) -> Reply:
-        """Returns the reply of a node. Host names that the recursors don't know are left to the node's resolver."""
+        """Returns a node's reply to a query.
+
+        The agent's recursors resolve any host names in the answer. If they find no address, the node's resolver tries.
+        """
         reply = await self._send(packet, parameters + "&hosts" * bool(self._resolvers))
         if hosts := reply.headers.get(HOSTS, "").split():
             found = (await self._recursors.find(hosts))[:ADDRESSES_MAX]
@@ -209,7 +219,11 @@ class Answers(Forwarder):
         return reply
 
     async def _send(self, packet: bytes, parameters: str) -> Reply:
-        """Asks with the token for DNS; if that is refused, as the agent, for what the user `dns` may discover."""
+        """Sends a query to a node with the token for DNS.
+
+        If that token is refused, retries with the agent's own token. The answer then only contains the services that
+        the user `dns` may discover.
+        """
         host, token, now = self._host, self._token, asyncio.get_running_loop().time()
         send = partial(host.nodes.read_promptly, "PUT", attempt_s=ATTEMPT_S)
         if now >= self._refused.get(token, now):
@@ -243,7 +257,7 @@ def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
 
 
 def _marked(answer: bytes, query: Query, stream: bool) -> bytes:
-    """Returns an answer as one that may be outdated: not authoritative, and with an extended error if that fits."""
+    """Marks an answer as stale: clears the authoritative flag, and adds an Extended DNS Error if there is room."""
     marked = answer[:-2] + STALE_ANSWER
     ends_with_options = _EMPTY_OPTIONS.unpack(answer[-_EMPTY_OPTIONS.size :]) == (0, OPT, 0)
     fits = query.edns and ends_with_options and len(marked) <= _room(query, stream)

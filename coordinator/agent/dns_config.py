@@ -21,7 +21,7 @@ class Soa(Document):
 
 
 class DnsConfig(Document):
-    """None: as the nodes do it by themselves."""
+    """The block `dns_config`. If a field is None, the nodes' default behaviour applies."""
 
     allow_stale: bool = True
     max_stale: Duration = Duration(0)
@@ -45,7 +45,7 @@ class DnsConfig(Document):
         return (max(self.max_stale.seconds, 0) or math.inf) if self.allow_stale else 0
 
     def parameters(self, query: Query, name: Labels, *, stream: bool) -> dict[str, int]:
-        """Returns those of `host_protocol.DNS`. `name`: that in the query, without the domain."""
+        """Returns the parameters for `host_protocol.DNS`. `name` is the queried name without the domain."""
         found = {"passing": 1} if self.only_passing else {}
         if (ttl := self._ttl(name)) is not None:
             found["ttl"] = max(ttl // SECOND, 0)
@@ -59,7 +59,8 @@ class DnsConfig(Document):
 
     def _ttl(self, name: Labels) -> Duration | None:
         labels = [label.decode(errors="replace") for label in name]
-        # A datacenter may follow the kind, and a service may be called like one.
+        # Find the last label that is in `_KINDS`. A datacenter may follow that label, and an earlier match may be the
+        # name of a service.
         kinds = [n for n, label in enumerate(labels) if n and label in _KINDS]
         at = kinds[-1] if kinds else len(labels)
         if labels[at : at + 1] in (["node"], ["addr"]):

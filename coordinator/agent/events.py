@@ -13,17 +13,17 @@ Listed = list[dict[str, Any]]
 
 
 class Events:
-    """An event is for the host if it was fired after the agent's start, and its filters fit when it arrives."""
+    """Selects the events that were fired after the agent started, and whose filters match the host on arrival."""
 
     def __init__(
         self, host: str, registry: Callable[[], Registry], began: Callable[[], int]
     ) -> None:
-        """`began`: returns the revision at the agent's start; 0: it is unknown."""
+        """`began` returns the cluster's revision at the agent's start, or 0 if that revision is unknown."""
         self._host = host
         self._registry = registry
         self._began = began
         self._last: dict[str, int] = {}
-        """The revision of the last event that a watch has seen, by its `name`, for one that replaces it."""
+        """The revision of the last event seen, by the `name` of the watch. A replacement watch continues there."""
 
     def of_watch(self, name: str) -> Callable[[Listed], Listed]:
         """Returns a function that takes each result of a watch, and returns the events for its handler."""
@@ -36,7 +36,7 @@ class Events:
             if seen is None:
                 after = max(self._began() or last, handled)
                 seen = {event["ID"] for event in listed if event["LTime"] <= after}
-            # By id, as revisions begin again if the cluster is recovered from a backup.
+            # Recognize new events by id, because revisions can repeat after the cluster is recovered from a backup.
             found = [event for event in listed if event["ID"] not in seen and self._fits(event)]
             seen, self._last[name] = {event["ID"] for event in listed}, last
             return found

@@ -16,20 +16,23 @@ from coordinator_common.sizes import size_text
 SIZE_BYTES_MAX = 1024 * 1024
 SUFFIXES = (".json", ".hcl")
 LISTS = ("service", "services", "check", "checks", "watches")
-"""Names whose blocks are items of a list. Other blocks with one name are merged."""
+"""The settings whose repeated blocks form a list. Repeated blocks of any other setting are merged."""
 INNER_LISTS = (*LISTS, "ports")
-"""The same within such an item: the `ports` of a service are a list, unlike those of the agent."""
+"""Replaces `LISTS` inside an item of such a list. A service's `ports` are a list, but the agent's `ports` are not."""
 
 
 class Source(NamedTuple):
-    """A file, or the options of the command."""
+    """A source of settings: a configuration file, or the command-line options."""
 
     name: str
     text: str
     content: dict[str, Any]
 
     def error(self, reason: str, *words: str) -> ConfigError:
-        """Returns an error for the line that has the last of these words, each after the one before it."""
+        """Returns an error with a line number.
+
+        The line is found by searching the text for each of `words` in turn, starting at the line of the previous match.
+        """
         position = -1
         for word in filter(None, words):
             pattern = re.compile(rf"^[^#\n]*?(?<![\w-])({re.escape(word)})(?![\w-])", re.I | re.M)
@@ -41,9 +44,9 @@ class Source(NamedTuple):
 
 
 def read_all(paths: Sequence[str], form: str | None = None) -> Iterator[Source]:
-    """Yields files, and those in folders in the order of their names. Raises ConfigError.
+    """Yields the parsed files at `paths`. A folder's files are read in the order of their names. Raises ConfigError.
 
-    `form`: `json` or `hcl`, for all files whatever their names.
+    If `form` is `json` or `hcl`, all files are read in that format, regardless of their suffixes.
     """
     for path in map(Path, paths):
         try:
@@ -58,7 +61,7 @@ def read_all(paths: Sequence[str], form: str | None = None) -> Iterator[Source]:
 
 
 def versions(paths: Sequence[str]) -> dict[Path, tuple[int, ...]]:
-    """Returns what changes whenever one of these files, or one in these folders, does."""
+    """Returns the inode, size and modification time of each file at or in `paths`, for detecting changes."""
     found: dict[Path, tuple[int, ...]] = {}
     for path in map(Path, paths):
         with contextlib.suppress(OSError):
@@ -94,7 +97,7 @@ def parse(name: str, content: bytes, *, hcl: bool) -> Source:
 
 
 def _read_hcl(text: str) -> Any:
-    # Imported late, as it takes memory that hosts with JSON need not spend.
+    # The HCL parser is imported here, which saves memory on hosts that only use JSON.
     from coordinator.gateways.consul.hcl_text import read_hcl
 
     if not text.lstrip().startswith("{"):
@@ -102,7 +105,7 @@ def _read_hcl(text: str) -> Any:
     try:
         return read_json(text)
     except InvalidDocument:
-        # As HCL, JSON may have final commas.
+        # Retry with the HCL parser, because JSON in an HCL file may have trailing commas.
         whole = read_hcl(f"file = {text}")
         if len(whole) > 1:
             raise
@@ -110,7 +113,7 @@ def _read_hcl(text: str) -> Any:
 
 
 def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str, Any]:
-    """Consul makes no difference between a block and a list of blocks, or between 80 and 80.0."""
+    """Normalizes values that Consul treats as equal: a block and a list of blocks, or 80 and 80.0."""
     found = {}
     for name, value in block.items():
         items = value if isinstance(value, list) else [value]
@@ -125,7 +128,7 @@ def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str
 
 
 def merged(blocks: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Returns blocks as one: lists are joined, and later values replace earlier ones."""
+    """Merges blocks: lists are joined, and later values replace earlier ones."""
     found: dict[str, Any] = {}
     for block in blocks:
         for name, value in block.items():

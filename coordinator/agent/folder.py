@@ -25,7 +25,7 @@ class SavedResult(msgspec.Struct, frozen=True):
     status: str
     note: str = ""
     basis: str | None = None
-    """A digest of what the result applies to."""
+    """A digest of what the check examined; see `Running.basis`."""
     expires_at: float | None = None
     """The result's deadline in Unix time, if it has one."""
     ttl_s: float = 0.0
@@ -33,7 +33,7 @@ class SavedResult(msgspec.Struct, frozen=True):
 
 
 class Folder:
-    """The data folder. It may be that of a Consul agent, whose id and tokens this one then takes over."""
+    """The agent's data folder. If a Consul agent has used the folder before, its id and tokens are taken over."""
 
     def __init__(self, path: str) -> None:
         self._path = Path(path)
@@ -69,7 +69,7 @@ class Folder:
         return found.remembered()
 
     def save_registry(self, registry: Registry) -> None:
-        """Raises OSError."""
+        """Saves the services and checks that were registered through the API. Raises OSError."""
         private.replace(self._registry, msgspec.json.encode(registry, enc_hook=int))
 
     def tokens(self) -> dict[str, str]:
@@ -84,7 +84,7 @@ class Folder:
             ) from None
 
     def save_token(self, kind: str, token: str) -> None:
-        """An empty one is forgotten. Raises ConfigError or OSError."""
+        """Saves the token of a kind, or deletes it if `token` is empty. Raises ConfigError or OSError."""
         tokens = {name: each for name, each in (self.tokens() | {kind: token}).items() if each}
         private.replace(self._tokens, msgspec.json.encode(tokens))
 
@@ -111,7 +111,7 @@ class Folder:
             return {}, 0.0
 
     def save_results(self, results: Mapping[str, SavedResult]) -> None:
-        """If that fails, the old ones must not be taken for current."""
+        """Saves the check results. On failure, deletes the old file, so that a restart restores no stale results."""
         try:
             private.replace(self._results, msgspec.json.encode(results), durable=False)
         except OSError:

@@ -29,13 +29,13 @@ from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.consul.services.requests import CatalogService
 
 RENEWALS_SAVE_S = 1.0
-"""The deadlines of reports that change no result are saved after this time, so that many share one write."""
+"""The delay before saving TTL reports that only extend a deadline, so that many reports share one write."""
 
 log = structlog.get_logger()
 
 
 class AgentHost:
-    """Implements `Wanted`."""
+    """The state of the agent's host. It implements `Wanted`, which tells `Sync` what to write to the catalog."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class AgentHost:
         folder: Folder,
         nodes: Nodes,
     ) -> None:
-        """`load`: reads the files again. Raises ConfigError."""
+        """`load` reads the configuration files again for a reload. Raises ConfigError."""
         self.identity = identity
         self.options, self.registry = config.options, config.registry
         self.nodes = nodes
@@ -55,17 +55,20 @@ class AgentHost:
         )
         self.checks.output_delay_s = self.options.check_update_interval.seconds
         self.changed = asyncio.Event()
-        """Is set and replaced when the registry changes."""
+        """An event that is set, and replaced by a new event, whenever the registry changes."""
         self._first = config
         self._load = load
         self._folder = folder
         self.authentication_was_off = folder.authentication_was_off()
         """Whether the cluster had authentication off when it last replied, even if that was before a restart."""
         self._saved_authentication_off: bool | None = None
-        """The value in the data folder. It is None until a save succeeds, so each heartbeat tries again."""
+        """The value of `authentication_was_off` in the data folder.
+
+        It is None until a save succeeds, so each heartbeat retries a failed save.
+        """
         self._save_error_is_logged = False
         self.tokens = self._tokens_of(config)
-        """By their kinds; see `Options.tokens`."""
+        """The agent's current tokens by kind; see `Options.tokens`."""
         self._ignored = config.ignored
         self._watches: dict[bytes, asyncio.Task[None]] = {}
         self._events = Events(identity.name, lambda: self.registry, lambda: self.sync.began)
@@ -90,7 +93,9 @@ class AgentHost:
             task.cancel()
         await asyncio.gather(*tasks, self.checks.close(), return_exceptions=True)
         if self._saving is not None:
-            await self._saving  # Its older results must not replace the last ones.
+            await (
+                self._saving
+            )  # A save in progress must not overwrite the final results with older ones.
         self._folder.save_results(self.checks.saved())
 
     # --- changes ----------------------------------------------------------------------------------------
@@ -103,7 +108,8 @@ class AgentHost:
     ) -> None:
         """Applies a change. Raises ConsulError if `approve` or the cluster refuses it.
 
-        If the cluster can't be reached, it gets the change later. `caller`: the token that was sent with it.
+        If the cluster is unreachable, the change is applied locally and written to the catalog later. `caller` is the
+        token of the request that makes the change.
         """
         async with self.sync.lock:
             new = self.registry.copy()
@@ -119,7 +125,12 @@ class AgentHost:
                 self.sync.wake()
 
     async def _write(self, new: Registry, id: str, caller: str) -> None:
-        """A change needs only the caller's rights: the token of the service, or of the agent, may have ended."""
+        """Writes a changed service, or the host, to the catalog.
+
+        The caller's rights must suffice for a change, even if the service's or the agent's token is no longer valid. So
+        a refused write of a service is retried with the token `caller`, or through `Sync.report` if only maintenance
+        has changed.
+        """
         entry, old = self._entry_in(new, id), self.registry
         try:
             await self.sync.write(id, entry)
@@ -129,11 +140,14 @@ class AgentHost:
                     raise
             elif error.code != 403 or id == HOST or (entry and entry.token == caller):
                 raise
-            elif entry is not None:  # A removal is left to the repair.
+            elif entry is not None:  # `Sync.repair` retries a refused removal.
                 await self.sync.write(id, entry._replace(token=caller))
 
     async def report(self, running: Running, result: InstanceState) -> None:
-        """Takes a program's report for a TTL check. A new status is written now; a failure is left to the repair."""
+        """Records a program's report for a TTL check.
+
+        A new status is written to the catalog at once. If the write fails, `Sync.repair` retries it.
+        """
         id, changes = running.check.service_id, result.status != running.result.status
         self.checks.report(running, result)
         if self._renewals is None:
@@ -145,7 +159,7 @@ class AgentHost:
                     await self.sync.write(id, self.entry(id))
 
     async def reload(self) -> None:
-        """Applies the files. Raises ConsulError, and changes nothing, if one is invalid."""
+        """Reloads the configuration files. Raises ConsulError, and changes nothing, if a file is invalid."""
         async with self.sync.lock:
             try:
                 config = await asyncio.to_thread(self._load, self.registry.remembered())
@@ -168,12 +182,12 @@ class AgentHost:
             log.info("reloaded the configuration")
 
     def _tokens_of(self, config: Config) -> dict[str, str]:
-        """As in Consul, a token that was kept in the data folder replaces that in the files."""
+        """Returns the tokens by kind. As in Consul, tokens in the data folder override the configuration files."""
         kept = self._folder.tokens() if config.options.acl.enable_token_persistence else {}
         return {kind: kept.get(kind) or token for kind, token in config.options.tokens.items()}
 
     async def set_token(self, kind: str, token: str) -> None:
-        """Replaces a token: until the next reload, unless tokens are persistent. Raises ConsulError."""
+        """Replaces a token. Without `enable_token_persistence`, the next reload reverts it. Raises ConsulError."""
         async with self.sync.lock:
             if self.options.acl.enable_token_persistence:
                 try:
@@ -211,7 +225,7 @@ class AgentHost:
 
     def _remove(self, id: str, is_called_off: Callable[[], bool]) -> None:
         def edit(registry: Registry) -> None:
-            # While this change waited for others, the service may have recovered, or a new run may have taken its id.
+            # While this change waited for the lock, the service may have recovered, or a new run may have taken its id.
             if not is_called_off():
                 registry.remove_service(id)
                 self.sync.failed.add(id)
@@ -233,7 +247,7 @@ class AgentHost:
         self._unsaved.set()
 
     async def keep_results(self) -> None:
-        """Saves the results of the checks for a restart, for ever."""
+        """Runs forever, and keeps saving the check results so that a restart can restore them."""
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(SAVE_PERIOD_S):
@@ -250,7 +264,7 @@ class AgentHost:
         return watches.follow(self.nodes, target, lambda: self._token_of_files(token()), wait_s)
 
     def _watch(self, wanted: Iterable[watches.Watch]) -> None:
-        """Runs exactly these watches. One that stays does not call its handler again."""
+        """Starts and stops watches to match `wanted`. An unchanged watch does not call its handler again."""
         by_content = {msgspec.json.encode(watch, enc_hook=int): watch for watch in wanted}
         for content in self._watches.keys() - by_content.keys():
             self._watches.pop(content).cancel()
@@ -258,19 +272,19 @@ class AgentHost:
             running = watches.run(by_content[content], self._events, self._follow)
             self._watches[content] = asyncio.create_task(running)
 
-    # --- what the catalog is to have ----------------------------------------------------------------------
+    # --- desired state of the catalog ---------------------------------------------------------------------
 
     @property
     def own_token(self) -> str:
-        """Empty: the agent is the user in its certificate."""
+        """The token for the agent's own requests. If it is empty, the agent acts as the user in its certificate."""
         return self.tokens["agent"]
 
     def token_of_caller(self, given: str) -> str:
-        """Returns the token for a caller's request, which is never the agent's."""
+        """Returns the token with which to forward a caller's request. It never falls back to the agent's token."""
         return given or self.tokens["default"] or ANONYMOUS
 
     def is_recovery_token(self, given: str) -> bool:
-        """Returns whether a caller's token is the one that controls the agent without the cluster."""
+        """Returns whether `given` is the recovery token, which can control the agent while the cluster is down."""
         recovery = self.tokens["agent_recovery"]
         return bool(recovery) and hmac.compare_digest(recovery.encode(), given.encode())
 

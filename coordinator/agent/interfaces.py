@@ -14,7 +14,7 @@ from typing import NamedTuple
 FLAGS = {"up": 0x1, "broadcast": 0x2, "loopback": 0x8, "point-to-point": 0x10, "multicast": 0x1000}
 
 _MESSAGE, _ADDRESS, _ATTRIBUTE = map(struct.Struct, ("=IHHII", "=BBBBI", "=HH"))
-"""`nlmsghdr`, `ifaddrmsg` and `rtattr`; see rtnetlink(7)."""
+"""The layouts of the C structs `nlmsghdr`, `ifaddrmsg` and `rtattr`; see rtnetlink(7)."""
 _RTM_NEWADDR, _RTM_GETADDR, _REQUEST_ALL = 20, 22, 0x301
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _SIOCGIFFLAGS = 0x8913
@@ -31,7 +31,7 @@ class Assigned(NamedTuple):
 
 
 def assigned() -> list[Assigned]:
-    """Returns all addresses, in the order of their interfaces; on other systems, none. Raises OSError."""
+    """Returns all addresses, ordered by interface, or an empty list on systems other than Linux. Raises OSError."""
     if sys.platform != "linux":
         return []
     routes = [line.split() for line in Path("/proc/net/route").read_text("utf-8").splitlines()]
@@ -60,7 +60,7 @@ def _addresses() -> Iterator[tuple[int, tuple[bytes, int]]]:
                 family, length, _, _, index = _ADDRESS.unpack_from(body)
                 values = dict(_parts(body[_ADDRESS.size :], _ATTRIBUTE))
                 if family in (socket.AF_INET, socket.AF_INET6):
-                    # With both, the other is that of the far end.
+                    # Prefer IFA_LOCAL: on a point-to-point link, IFA_ADDRESS is the address of the remote end.
                     yield index, (values.get(_IFA_LOCAL) or values[_IFA_ADDRESS], length)
 
 

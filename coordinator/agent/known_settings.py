@@ -12,15 +12,15 @@ class Group(NamedTuple):
 
     treatment: str
     names: str
-    """That of a block stands for all in it, except what is named itself."""
+    """The names, separated by spaces. A block's name covers all its settings that are not listed separately."""
     remark: str
-    """For a refused one, the text of the error."""
+    """The explanation in the manual. For refused settings, it is also the error message."""
     accepted: tuple[object, ...] = (False, "", [], -1, "default")
-    """The values of a refused one that ask for what happens anyway."""
+    """The values that a refused setting may still have, because they match what the agent does anyway."""
 
 
 def _tls(names: str) -> str:
-    """Returns settings with all their places for connections to servers."""
+    """Returns the full names of TLS settings in each block that applies to connections to Consul's servers."""
     places = "", "tls.defaults.", "tls.internal_rpc."
     return " ".join(place + name for name in names.split() for place in places)
 
@@ -30,44 +30,54 @@ _OUTAGE = "[an agent without its cluster](consul.md#an-agent-without-its-cluster
 
 # fmt: off
 GROUPS = (
-    Group(HONOURED, "service services check checks", "up to 1,000 services, with 31 checks each"),
-    Group(HONOURED, "watches", "all seven types, with `args`, `handler` or `http_handler_config`"),
+    Group(HONOURED, "service services check checks", "a host may have up to 1,000 services, with 31 checks each"),
+    Group(HONOURED, "watches",
+          "all seven types of watches are supported, with `args`, `handler` or `http_handler_config`"),
     Group(HONOURED, "node_name node_id node_meta tagged_addresses datacenter data_dir",
-          "while an agent lives, no other can take its name"),
+          "while an agent is running, no other agent can use its `node_name`"),
     Group(HONOURED, "advertise_addr advertise_addr_ipv4 advertise_addr_ipv6 advertise_addr_wan advertise_addr_wan_ipv4 "
           "advertise_addr_wan_ipv6 bind_addr client_addr addresses.http addresses.dns ports.http ports.dns",
-          "IP addresses or [templates](#address-templates); no Unix sockets"),
-    Group(HONOURED, "retry_join start_join", "the hosts of the nodes, unless you give `--nodes`; no `provider=`"),
+          "an address must be an IP address or a [template](#address-templates); Unix sockets are not supported"),
+    Group(HONOURED, "retry_join start_join",
+          "these settings name the hosts of the cluster's nodes, unless you give `--nodes`; cloud auto-join "
+          "(`provider=`) is not supported"),
     Group(HONOURED, "acl.tokens.default acl.tokens.agent acl.tokens.dns acl.tokens.config_file_service_registration "
           "acl.tokens.agent_recovery acl.tokens.agent_master acl.enable_token_persistence acl_token acl_agent_token "
           "acl_agent_master_token", f"see {_RIGHTS}"),
     Group(HONOURED, "acl.enabled acl.default_policy acl_default_policy",
-          "the cluster decides whether tokens are needed; with `deny`, the agent refuses all requests if they are not"),
+          "the cluster decides whether tokens are needed. If the default policy is `deny` but the cluster has "
+          "authentication off, the agent refuses all requests"),
     Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
           f"see {_OUTAGE}; the policy `allow` is an error"),
     Group(HONOURED, _tls("ca_file cert_file key_file"),
-          "the variables of `coordctl` take precedence. Changed certificates are read without a reload"),
+          "the TLS environment variables of `coordctl` take precedence. Changed certificates are read without a "
+          "reload"),
     Group(HONOURED, _tls("verify_outgoing verify_server_hostname"),
-          "both need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
+          "these settings need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
     Group(HONOURED, _tls("tls_min_version tls_cipher_suites"),
-          "at least TLS 1.2. With a list of cipher suites, only TLS 1.3, which such a list does not limit"),
+          "the agent uses at least TLS 1.2. If `tls_cipher_suites` is set, the agent uses only TLS 1.3, to which "
+          "that list does not apply"),
     Group(HONOURED, "domain alt_domain recursors dns_config.recursor_strategy dns_config.recursor_timeout",
-          "the recursors get all names outside of the domains. They also resolve the host names of instances; if they "
-          "find none, a node tries. With the default `domain`, the nodes must have the default `dns_consul_domain`"),
+          "queries for names outside `domain` and `alt_domain` go to the recursors. The recursors also resolve the "
+          "host names of instances; if they find no address, a node tries its own resolver. With the default "
+          "`domain`, the nodes must have the default `dns_consul_domain`"),
     Group(HONOURED, "dns_config.node_ttl dns_config.service_ttl dns_config.soa.min_ttl",
-          "at most a week; by default, the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A prepared query without a "
-          "TTL gets that of `*`"),
+          "a TTL is limited to one week. The defaults are the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A "
+          "prepared query without a TTL uses the entry `*` of `service_ttl`"),
     Group(HONOURED, "dns_config.only_passing dns_config.allow_stale dns_config.max_stale dns_config.a_record_limit "
           "dns_config.udp_answer_limit dns_config.enable_truncate",
           "by default, an answer has all records that fit, and is marked as truncated if some don't. Changes of "
           "`dns_config` need a restart"),
     Group(HONOURED, "http_config.block_endpoints http_config.allow_write_http_from http_config.response_headers",
-          "web pages can't use the API, whatever the headers say"),
+          "web pages can't use the API, even if `response_headers` contains CORS headers"),
     Group(HONOURED, "http_config.use_cache discovery_max_stale", f"see {_OUTAGE}"),
-    Group(HONOURED, "enable_local_script_checks enable_script_checks", "both allow scripts in files only"),
+    Group(HONOURED, "enable_local_script_checks enable_script_checks",
+          "both settings allow script checks only in configuration files, never through the API"),
     Group(HONOURED, "leave_on_terminate skip_leave_on_interrupt",
-          "unlike Consul's, the agent does not leave at a signal by default"),
-    Group(HONOURED, "check_update_interval", "a new output of a check that does not pass may be written sooner"),
+          "by default, a signal stops the agent without removing its host from the cluster; Consul's agent would "
+          "leave the cluster"),
+    Group(HONOURED, "check_update_interval",
+          "if a check is not passing, a change of its output may be written before this interval has passed"),
     Group(HONOURED, "auto_reload_config discard_check_output log_level log_json", ""),
 
     Group(REFUSED, "server", "an agent is no server: run `coordinator serve` instead"),
@@ -88,40 +98,41 @@ GROUPS = (
 
     Group(HARMLESS, "dns_config.cache_max_age dns_config.disable_compression dns_config.soa.expire "
           "dns_config.soa.refresh dns_config.soa.retry dns_config.use_cache",
-          "tuning of DNS, and of zone transfers, of which there are none"),
+          "these settings only tune Consul's DNS server and zone transfers; the agent offers no zone transfers"),
     Group(HARMLESS, "advertise_reconnect_timeout disable_coordinates disable_keyring_file encrypt "
           "encrypt_verify_incoming encrypt_verify_outgoing gossip_lan gossip_wan ports.serf_lan ports.serf_wan "
           "protocol reconnect_timeout reconnect_timeout_wan rejoin_after_leave serf_lan serf_lan_allowed_cidrs "
-          "serf_wan serf_wan_allowed_cidrs", "there is no gossip"),
+          "serf_wan serf_wan_allowed_cidrs", "the agent does not use Consul's gossip protocol"),
     Group(HARMLESS, "acl.disabled_ttl acl.policy_ttl acl.role_ttl cache check_output_max_size default_query_time "
           "http_config.max_header_bytes limits max_query_time performance retry_interval retry_max rpc "
-          "use_streaming_backend", "tuning"),
+          "use_streaming_backend", "these settings only tune Consul's performance and limits"),
     Group(HARMLESS, "acl.enable_token_replication acl.msp_disable_bootstrap acl.tokens.initial_management "
           "acl.tokens.managed_service_provider acl.tokens.master acl.tokens.replication acl_enforce_version_8 "
           "acl_master_token acl_replication_token auto_config auto_encrypt audit autopilot bootstrap bootstrap_expect "
           "config_entries enable_acl_replication non_voting_server peering ports.server raft_boltdb raft_logstore "
           "raft_prevote_disabled raft_protocol raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs "
           "read_replica server_rejoin_age_max session_ttl_min",
-          "only Consul's servers use them, or they belong to a refused setting"),
+          "these settings apply only to Consul's servers, or only together with a refused setting"),
     Group(HARMLESS, "acl_datacenter primary_datacenter primary_gateways primary_gateways_interval retry_interval_wan "
           "retry_join_wan retry_max_wan start_join_wan translate_wan_addrs",
-          "there is one datacenter, and requests for another fail"),
+          "there is one datacenter, and requests for any other datacenter fail"),
     Group(HARMLESS, "addresses.grpc addresses.grpc_tls connect default_intention_policy enable_central_service_config "
           "locality ports.expose_max_port ports.expose_min_port ports.grpc ports.grpc_tls ports.proxy_max_port "
           "ports.proxy_min_port ports.sidecar_max_port ports.sidecar_min_port tls.grpc xds",
-          "there is no service mesh, and its services and requests are refused"),
+          "there is no service mesh, so mesh services and mesh requests are refused"),
     Group(HARMLESS, f"addresses.https server_name tls.https tls_prefer_server_cipher_suites {_tls('verify_incoming')} "
           "tls.defaults.use_auto_cert tls.internal_rpc.use_auto_cert unix_sockets verify_incoming_https "
-          "verify_incoming_rpc", "they are for ports with TLS and for sockets, of which the agent has none"),
+          "verify_incoming_rpc",
+          "these settings apply to TLS ports and Unix sockets, and the agent listens on neither"),
     Group(HARMLESS, "enable_debug enable_syslog log_file log_rotate_bytes log_rotate_duration log_rotate_max_files "
           "pid_file syslog_facility telemetry",
-          "the log goes to standard error, and [metrics](consul.md#metrics) are fetched"),
+          "the log goes to standard error, and [metrics](consul.md#metrics) are scraped, not pushed"),
     Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the nodes serve the dashboard"),
     Group(HARMLESS, "disable_host_node_id", "without `node_id`, the id is random, and kept in `data_dir`"),
     Group(HARMLESS, "disable_http_unprintable_char_filter disable_kv_key_validation",
           "a key that can't be stored gets an error"),
     Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "
-          "snapshot_agent", "they are for HashiCorp's services and other programs"),
+          "snapshot_agent", "these settings are for HashiCorp's services and other programs"),
 )
 
 FLAGS: dict[type, str] = {
@@ -139,14 +150,17 @@ FLAGS: dict[type, str] = {
           "primary-gateway=primary_gateways recursor=recursors retry-join retry-join-wan serf-lan-allowed-cidrs "
           "serf-wan-allowed-cidrs",
 }
-"""By the type of their values. After `=` is the setting for which one stands, if that has another name."""
+"""Consul's command-line flags, by the type of their values.
+
+A flag is written as `flag=setting` if the setting that it stands for has a different name.
+"""
 # fmt: on
 
 _BY_NAME = {name: group for group in GROUPS for name in group.names.split()}
 
 
 def group_of(name: str) -> Group | None:
-    """Returns the group of a setting; None: Consul has no such setting."""
+    """Returns the group of a setting, or None if Consul has no such setting."""
     while name and name not in _BY_NAME:
         name = name.rpartition(".")[0]
     return _BY_NAME.get(name)

@@ -9,13 +9,13 @@ from collections.abc import Hashable
 from typing import Generic, TypeVar
 
 OVERHEAD_BYTES = 1024
-"""What an entry takes besides its content."""
+"""The estimated memory that an entry needs in addition to its content."""
 
 AnswerT = TypeVar("AnswerT")
 
 
 class LastAnswers(Generic[AnswerT]):
-    """Drops those that were not asked for longest."""
+    """A cache of limited size. When it is full, it evicts the answers that were least recently stored."""
 
     def __init__(self, size_bytes_max: int) -> None:
         self._room = size_bytes_max
@@ -35,7 +35,7 @@ class LastAnswers(Generic[AnswerT]):
             self._room += found[1]
 
     def get(self, question: Hashable, age_s_max: float = math.inf) -> tuple[AnswerT, float] | None:
-        """Returns an answer, and its age in seconds."""
+        """Returns an answer and its age in seconds, or None if the answer is missing or older than `age_s_max`."""
         if (found := self._answers.get(question)) is None:
             return None
         age_s = asyncio.get_running_loop().time() - found[2]

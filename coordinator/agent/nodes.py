@@ -1,4 +1,4 @@
-"""Sends requests to one node of the cluster, and moves to the next when that fails."""
+"""Sends requests to one node of the cluster, and fails over to the next node if necessary."""
 
 from __future__ import annotations
 
@@ -28,20 +28,26 @@ from coordinator.plugins.interface import STALE
 from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
-"""The token of callers without one. It stands for the anonymous token, and keeps them from acting as the agent."""
+"""The secret of Consul's anonymous token. The agent sends it for callers without a token.
+
+Otherwise the node would run their requests as the user in the agent's certificate.
+"""
 RETRY_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 SERVED_S = 2.5
-"""A node that ends a blocking query later than this was current when it began."""
+"""If a node holds a blocking query for longer than this before refusing it, the node was healthy at the start."""
 CONNECT_S = 2.0
 FIND_S = 1.0
-"""How long a node may take to name its cluster."""
+"""How long a node may take to report the id of its cluster."""
 PAUSE_S = 0.25
-"""After all nodes have failed. It grows with each round, up to PAUSE_S_MAX."""
+"""The pause before retrying after all nodes have failed. The pause grows with each round, up to PAUSE_S_MAX."""
 PAUSE_S_MAX = 2.0
 IDLE_S = 5.0
-"""Connections are closed before a node would: a write that meets a closing one has an unknown outcome."""
+"""How long an idle connection stays open.
+
+The agent must close it before the node does: a write on a connection that the node is closing has an unknown outcome.
+"""
 
 _SICK = (NO_LEADER.encode(), LEADERSHIP_LOST.encode())
 
@@ -83,7 +89,7 @@ class _Failed(Exception):
         self.sent = sent
         """Whether the node may have applied the request."""
         self.answered = answered
-        """Whether the node itself has said that it can't serve it."""
+        """Whether the node has replied that it can't serve the request, as opposed to being unreachable."""
 
 
 class Nodes:
@@ -102,11 +108,11 @@ class Nodes:
         self._tls_1_3_only = tls_1_3_only
         self._current = 0
         self._left_answered = False
-        """`_Failed.answered` of the last move."""
+        """The value of `_Failed.answered` for the failure that caused the last failover."""
         self._reachable: set[str] = set()
-        """The URLs of the nodes that replied when they last failed a request, as a node without a leader does."""
+        """The URLs of the nodes whose last failure was an error reply, for example because they have no leader."""
         self._movable: set[asyncio.Timeout] = set()
-        """The deadlines of the requests at the current node that may be repeated."""
+        """The timeouts of the repeatable requests in flight. A failover triggers them, so that the requests retry."""
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -122,7 +128,7 @@ class Nodes:
         return len(self._urls)
 
     def reload_certificates(self) -> None:
-        """Reads the files again, even if they look unchanged. The log says if they can't be used."""
+        """Reads the certificate files again, even if they look unchanged. Unusable files are reported in the log."""
         if self._context is not None:
             self._context.get(force=True)
 
@@ -144,10 +150,13 @@ class Nodes:
     ) -> Reply:
         """Returns the reply of the first node that can serve a request. Raises Unavailable, or ConsulError.
 
-        `target`: the encoded path below `/v1/`, with its query. `token` empty: as the user in the certificate.
-        `repeatable`: whether it may be sent again after a node may have applied it. `wait_s`: of a blocking query,
-        which continues at the next node. Each node is tried once, and again until `retry_s` has passed.
-        `sink`: takes a response with status 200, whose body is then not in the reply, and has no time limit.
+        `target` is the encoded path below `/v1/`, with its query. With an empty `token`, the request runs as the user
+        in the agent's certificate. `repeatable` allows a retry even if a node may already have applied the request.
+        `wait_s` is the wait time of a blocking query; after a failover, the next node gets the remaining time. If
+        `sink` is given, it consumes a response with status 200 without a time limit, and the returned body is empty.
+
+        Every node is tried at least once, and retries continue until `retry_s` has passed. If a stale node refuses the
+        token, its refusal is returned unless an up-to-date node answers.
 
         The refusal of a stale node stands unless a current node answers.
         """
@@ -174,7 +183,7 @@ class Nodes:
                     "the node may have missed a change of rights", sent=False, answered=True
                 )
             except _Failed as failed:
-                # The blocking queries that move along share the reason of the request that left.
+                # A request that another request's failover has interrupted counts as failed for the same reason.
                 answered = failed.answered or (number != self._current and self._left_answered)
                 if failed.answered:
                     self._reachable.add(self._urls[number])
@@ -184,7 +193,8 @@ class Nodes:
                 if failed.sent and not repeatable:
                     text = f"rpc error: the request may or may not have been applied: {failed}"
                     raise ConsulError(500, text) from None
-                # A blocking query that a node has served in between has met another outage.
+                # If a node has served a blocking query for a while, this failure is a new outage and gets a new retry
+                # period.
                 served_s = SERVED_S if answered else attempt_s
                 if not failures or (wait_s and clock() - began > served_s):
                     failures, ends_at = 0, clock() + retry_s
@@ -222,7 +232,7 @@ class Nodes:
     async def _find_cluster(self, url: str) -> int:
         try:
             reply = await self._send("GET", f"{url}/v1/{CLUSTER}", b"", "", FIND_S, False, None)
-            # Earlier releases don't know the path.
+            # Nodes of earlier releases don't know the path.
             return int(reply.body) if reply.status == 200 else 0
         except (_Failed, ValueError):
             return 0
@@ -260,7 +270,7 @@ class Nodes:
                         return Reply(response.status, response.headers, b"")
                     reply = Reply(response.status, response.headers, await response.read())
         except aiohttp.ClientConnectorError as error:
-            # The error's own text contains the repr of the TLS context.
+            # Build a new message, because the error's own text contains the repr of the TLS context.
             reason = error.__cause__ or error.strerror
             text = f"Cannot connect to host {error.host}:{error.port}: {reason}"
             raise _Failed(text, sent=False) from None
@@ -271,7 +281,7 @@ class Nodes:
         finally:
             self._movable.discard(deadline)
         if reply.status == 500 and reply.body.startswith(_SICK):
-            # The parts of a body can be sent only once.
+            # A streamed body can't be sent again, so its request counts as sent even if the node has not applied it.
             sent = NOT_APPLIED not in reply.headers or not isinstance(body, bytes)
             raise _Failed(reply.body.decode(errors="replace"), sent=sent, answered=True)
         if token == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
@@ -279,7 +289,10 @@ class Nodes:
         return reply
 
     def _leave(self, number: int, failed: _Failed) -> None:
-        """Moves to the next node, together with the blocking queries: a node that hangs would never end them."""
+        """Fails over to the next node, and interrupts the repeatable requests so that they retry there.
+
+        A node that hangs would otherwise never answer their blocking queries.
+        """
         if number != self._current or len(self._urls) == 1:
             return
         self._current, self._left_answered = (number + 1) % len(self._urls), failed.answered

@@ -20,7 +20,10 @@ from coordinator.gateways.consul.services.host_protocol import LIFETIME, MARK, R
 
 TOKENS_MAX = 4_096
 REVIEWS_PER_BEAT_MAX = 4
-"""Limits what a fleet of agents asks of a cluster whose accounts change all the time."""
+"""The maximum number of tokens checked again after one heartbeat.
+
+This limits the load that many agents put on a cluster whose accounts change constantly.
+"""
 
 _ABOUT_TOKEN = msgspec.json.encode([MARK, LIFETIME])
 _DISCOVERY = ("/v1/catalog/", "/v1/health/")
@@ -28,18 +31,18 @@ _DIRECTIVE = re.compile(r"(max-age|stale-if-error|must-revalidate)(?:=([0-9]{1,1
 
 
 def _policy(host: AgentHost) -> str:
-    """Returns the down policy; empty if tokens don't count."""
+    """Returns the down policy, or an empty string if authentication is off or is assumed to be off."""
     known, options = host.sync.authentication, host.options
     return options.down_policy if known or (known is None and options.expects_tokens) else ""
 
 
 def trust_s(host: AgentHost) -> float:
-    """Returns for how long the agent may go by what it knows of a token."""
+    """Returns for how long the agent may rely on its cached information about a token."""
     return host.options.token_ttl_s if _policy(host) == "deny" else math.inf
 
 
 def ages_s_max(host: AgentHost, request: web.Request) -> tuple[float, float]:
-    """Returns how old the answer to a read may be: from a node, and from the agent's memory. Raises ConsulError."""
+    """Returns two age limits for a read: for a node's answer, and for a cached answer. Raises ConsulError."""
     query, options = request.query, host.options
     lag_s = kept_s = lag_s_max_of(query)
     if "cached" in query and options.http_config.use_cache:
@@ -52,54 +55,60 @@ def ages_s_max(host: AgentHost, request: web.Request) -> tuple[float, float]:
 
 
 def staleness(lag_s_max: float) -> list[str]:
-    """Returns the parameters with which a node may give an answer of this age. Earlier releases only know `stale`."""
+    """Returns the query parameters that allow an answer up to `lag_s_max` seconds old.
+
+    `max_stale` is always sent together with `stale`, because nodes of earlier releases only know `stale`.
+    """
     limit = [f"max_stale={lag_s_max:.9f}s"] if lag_s_max < math.inf else []
     return ["stale", *limit] if lag_s_max > 0 else []
 
 
 class _Known(NamedTuple):
-    """What the cluster has last said of a token."""
+    """The cluster's latest information about a token."""
 
     asked_at_s: float
     mark: int
     ends_at_s: float
     changed_at_s: float
-    """When it was last found to have other rights than before."""
+    """When the agent last noticed a change of the token's rights."""
 
 
 class KnownTokens:
-    """Follows the callers' tokens, so that an outage brings back none that has ended, and no right that was revoked."""
+    """Tracks the callers' tokens, so that an outage does not revive an invalid token or a revoked right."""
 
     def __init__(self, host: AgentHost) -> None:
         self._host = host
         self._known: dict[str, _Known] = {}
-        """Those that the cluster has accepted at some time, in the order of their last checks."""
+        """The tokens that the cluster has accepted at some time, in the order of their last checks."""
 
     def _has_ended(self, token: str) -> bool:
         known = self._known.get(token)
         return known is not None and known.ends_at_s <= asyncio.get_running_loop().time()
 
     def _of_services(self) -> set[str]:
-        """Returns the tokens with which programs and files have registered, also before the agent was restarted."""
+        """Returns the tokens with which the host's services were registered, even before the agent's last restart."""
         tokens = (each.registrant for each in self._host.registry.services.values())
         return {self._host.token_of_caller(token) for token in tokens if token is not None}
 
     def age_s_max(self, token: str) -> float:
-        """Returns how old an answer to a token may be: older ones were given with rights that it may have lost."""
+        """Returns the maximum age of a cached answer for a token.
+
+        Older answers were fetched with rights that the token may have lost since.
+        """
         if (known := self._known.get(token)) is None:
             return math.inf
         since_s = known.ends_at_s if self._has_ended(token) else known.changed_at_s
         return asyncio.get_running_loop().time() - since_s
 
     async def follow(self, token: str) -> None:
-        """Begins to follow a token, as an answer to it is about to be kept."""
+        """Starts tracking a token. Call this before caching an answer that was fetched with the token."""
         host, new = self._host, token not in self._known or self._has_ended(token)
         if new and host.sync.authentication and not host.nodes.down:
             with contextlib.suppress(ConsulError):
                 await self._check(token)
 
     async def review(self) -> None:
-        """Checks the tokens again after the accounts have changed, some with each heartbeat, for ever."""
+        """Runs forever. After the accounts have changed, checks the tokens again, a few with each heartbeat."""
         sync = self._host.sync
         while True:
             await sync.beaten.wait()
@@ -115,14 +124,18 @@ class KnownTokens:
                     await self._check(token)
 
     async def require(self, given: str) -> None:
-        """Raises ConsulError if a caller's token has ended, or can't be checked and the down policy refuses that."""
+        """Raises ConsulError if a caller's token has expired or was deleted.
+
+        Also raises if the cluster can't check the token, and the down policy refuses unchecked tokens.
+        """
         host, now_s = self._host, asyncio.get_running_loop().time()
         policy, ttl_s = _policy(host), host.options.token_ttl_s
         if host.is_recovery_token(given):
             return
         token = host.token_of_caller(given)
         known, ended = self._known.get(token), self._has_ended(token)
-        # `Rights` asks the cluster again after the default TTL by itself.
+        # With the default settings, no periodic check is needed here: `Rights` already asks the cluster again after the
+        # default TTL.
         if not (policy or ended or ttl_s < TOKEN_TTL_S):
             await self.follow(token)
             return
@@ -137,7 +150,7 @@ class KnownTokens:
             raise ConsulError(403, f"{UNKNOWN_TOKEN}: {why}")
 
     async def _check(self, token: str) -> bool:
-        """Returns whether the cluster has answered. Raises ConsulError if it refuses the token."""
+        """Asks the cluster about a token, and returns whether it answered. Raises ConsulError for a refused token."""
         now_s = asyncio.get_running_loop().time()
         try:
             body = await self._host.sync.ask("PUT", RIGHTS, _ABOUT_TOKEN, token)
@@ -153,7 +166,8 @@ class KnownTokens:
             raise
         changed_at_s = -math.inf
         if (before := self._known.pop(token, None)) is not None:
-            # During an upgrade, some nodes have no marks.
+            # During an upgrade, older nodes send 0 as the mark (the checksum of the token's permissions). Keep the
+            # previous mark in that case.
             mark = mark or max(before.mark, 0)
             changed_at_s = before.changed_at_s if before.mark in (0, mark) else now_s
         ends_at_s = now_s + left_ms / 1000 if left_ms else math.inf

@@ -14,21 +14,27 @@ log = structlog.get_logger()
 
 
 class OwnCluster:
-    """The cluster that most nodes serve at the start, until none serves it any more, as after a restore."""
+    """Chooses the cluster that most nodes serve when the agent starts.
+
+    The choice only changes when no node serves that cluster any more, for example after a restore.
+    """
 
     def __init__(self, urls: Sequence[str], find: Callable[[str], Awaitable[int]]) -> None:
-        """`find`: returns the id of the cluster that a node serves; 0: none, or it does not say."""
+        """`find` returns the id of the cluster that a node serves, or 0 if the node reports no cluster."""
         self._urls = tuple(urls)
         self._find = find
         self._id: int | None = None
-        """None: the nodes are not compared; 0: no cluster was served so far."""
+        """The id of the chosen cluster.
+
+        It is 0 while no node has reported a cluster. It is None before `choose`, and if there is only one node.
+        """
         self._checked = ""
-        """The node in use, once it was found to serve the cluster."""
+        """The URL of the node in use, once that node has passed `check`."""
         self._lock = asyncio.Lock()
         self._reported = ""
 
     async def choose(self) -> None:
-        """Asks all nodes. On a tie, the one that was given first decides."""
+        """Asks all nodes for their cluster, and chooses one. On a tie, the cluster of the node listed first wins."""
         if len(self._urls) == 1:
             return
         ids = await asyncio.gather(*map(self._find, self._urls))
@@ -42,11 +48,14 @@ class OwnCluster:
         self._reported = mixed
 
     def is_checked(self, url: str) -> bool:
-        """Returns whether requests may go to a node. It is checked each time that the agent moves to it."""
+        """Returns whether requests may go to a node. A node is checked whenever the agent fails over to it."""
         return self._id is None or url == self._checked
 
     async def check(self, url: str) -> bool:
-        """Returns False if a node belongs to another cluster. Otherwise, callers see `is_checked` again."""
+        """Returns False if a node belongs to another cluster.
+
+        After True, the caller must test `is_checked` again, because this call may only have waited for another check.
+        """
         busy = self._lock.locked()
         async with self._lock:
             if busy:

@@ -18,10 +18,10 @@ _POINTER = 0xC0
 
 
 class Recursors(Forwarder):
-    """Forwards queries, and asks its own."""
+    """A DNS forwarder that can also send its own queries, to look up host names."""
 
     async def find(self, hosts: Sequence[str]) -> list[bytes]:
-        """Returns the addresses of hosts, of both families."""
+        """Returns the IPv4 and IPv6 addresses of hosts."""
         found = await asyncio.gather(*(self._find(host, type) for host in hosts for type in _SIZES))
         return list(dict.fromkeys(packed for some in found for packed in some))
 

@@ -20,7 +20,7 @@ from coordinator_common.runs import program_of
 from coordinator_common.service_rules import CHECKS_MAX, id_fault
 
 HOST = ""
-"""In place of the id of a service: the host itself."""
+"""The service id that stands for the host itself."""
 SCRIPT = "script"
 SCRIPT_TIMEOUT_S = 30.0
 SERVICES_MAX = 1_000
@@ -31,14 +31,14 @@ class LocalService(msgspec.Struct, frozen=True):
     """A service on the host."""
 
     definition: requests.AgentService
-    """With an id, and without checks and token."""
+    """The service's definition, with its id filled in, and with its checks and token removed."""
     token: str
-    """With which it is written to the catalog; empty: the default."""
+    """The token with which the service is written to the catalog. If it is empty, a default token is used."""
     from_file: bool = False
 
     @property
     def registrant(self) -> str | None:
-        """The token that its caller has sent, or that its file names. It is None if the file names no token."""
+        """The token with which the service was registered, or None for a service from a file that names no token."""
         return None if self.from_file and not self.token else self.token
 
 
@@ -53,7 +53,7 @@ class LocalCheck(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, check: requests.Check, *, from_file: bool = False) -> Self:
-        """Returns a check that is registered by itself. Raises ConsulError."""
+        """Returns a check that is registered separately from a service definition. Raises ConsulError."""
         id = check.id or check.check_id or check.name
         if not (check.name or (from_file and id)):
             raise ConsulError(400, "Missing check name")
@@ -61,11 +61,11 @@ class LocalCheck(msgspec.Struct, frozen=True):
 
     @property
     def command(self) -> list[str]:
-        """Of a script check. Only one from a file has any."""
+        """The command of a script check. It is empty unless the check comes from a configuration file."""
         return (self.definition.args or self.definition.script_args) if self.from_file else []
 
     def plan(self) -> tuple[str, Check]:
-        """Returns its type, and how it is run. Raises ConsulError."""
+        """Returns the check's type and the parameters for running it. Raises ConsulError."""
         given = self.definition
         if self.command and not given.docker_container_id:
             if given.interval <= 0 or given.ttl > 0:
@@ -89,12 +89,12 @@ class LocalCheck(msgspec.Struct, frozen=True):
 
 
 class Registry(msgspec.Struct):
-    """What is registered. A change is made on a copy, so that a refused one leaves nothing behind."""
+    """The host's services and checks. Changes are made on a copy, so that a refused change has no effect."""
 
     services: dict[str, LocalService] = field(default_factory=dict)
     checks: dict[str, LocalCheck] = field(default_factory=dict)
     maintenance: dict[str, str] = field(default_factory=dict)
-    """The reasons, by the id of the service."""
+    """The reason for each maintenance in progress, by the id of the service."""
 
     def copy(self) -> Registry:
         return Registry(dict(self.services), dict(self.checks), dict(self.maintenance))
@@ -120,7 +120,7 @@ class Registry(msgspec.Struct):
         from_file: bool = False,
         scripts: bool = False,
     ) -> None:
-        """Adds or replaces a service. `replace`: it loses its other checks. Raises ConsulError."""
+        """Adds or replaces a service. If `replace` is set, its earlier checks are removed. Raises ConsulError."""
         checks, id = service.complete(), service.id or service.name
         _validate(service, id)
         if id not in self.services and len(self.services) >= SERVICES_MAX:
@@ -142,7 +142,7 @@ class Registry(msgspec.Struct):
             raise ConsulError(404, f'ServiceID "{check.service_id}" does not exist')
         check.definition.refuse_unsupported()
         check.plan()
-        # The same type, whether it is new or was read from the data folder.
+        # Convert to `requests.Check`, so that a new check has the same class as a check read from the data folder.
         plain = requests.Check(**structs.asdict(check.definition) | {"token": ""})
         self.checks[check.id] = structs.replace(check, definition=plain)
         if len(self.checks_of(check.service_id)) >= CHECKS_MAX:
@@ -156,7 +156,7 @@ class Registry(msgspec.Struct):
                 del self.checks[check.id]
 
     def remembered(self) -> Registry:
-        """Returns what does not come from files."""
+        """Returns the part of the registry that was set through the API, not by configuration files."""
         return Registry(
             {id: each for id, each in self.services.items() if not each.from_file},
             {id: each for id, each in self.checks.items() if not each.from_file},
@@ -164,7 +164,7 @@ class Registry(msgspec.Struct):
         )
 
     def add_remembered_services(self, remembered: Registry) -> None:
-        """As in Consul, a service in a file replaces one with the same id."""
+        """Adds the services from the API. As in Consul, a service from a file takes precedence if the ids match."""
         self.services = remembered.services | self.services
 
     def add_remembered_checks(self, remembered: Registry) -> None:
@@ -176,7 +176,7 @@ class Registry(msgspec.Struct):
         self.maintenance = {id: why for id, why in remembered.maintenance.items() if id in present}
 
     def differences(self, other: Registry) -> Iterator[str]:
-        """Yields the ids of the services that differ, in their checks or maintenance too; some repeatedly."""
+        """Yields the ids of the services whose definition, checks or maintenance differ. An id may be repeated."""
         for one, two in (self, other), (other, self):
             yield from (id for id, each in one.services.items() if each != two.services.get(id))
             yield from (c.service_id for id, c in one.checks.items() if c != two.checks.get(id))
@@ -184,7 +184,7 @@ class Registry(msgspec.Struct):
 
 
 def _validate(service: requests.AgentService, id: str) -> None:
-    """Refuses what the catalog would, as it may not be reachable now."""
+    """Raises ConsulError for a service that the catalog would refuse. This works even if the cluster is down."""
     if (fault := id_fault(id)) is not None:
         raise ConsulError(400, f"Invalid service ID: {fault}")
     try:

@@ -21,16 +21,16 @@ from coordinator.plugins.interface import STALE
 
 REMEMBERED_SIZE_BYTES_MAX = 3 * 1024 * 1024
 POLL_S = 0.5
-"""How often a query that waits for the end of an outage looks whether it is over."""
+"""How often a blocking query that waits during an outage checks whether the outage is over."""
 SNAPSHOT_S = 120.0
-"""How long a node may take to write a snapshot, and then each part to reach the caller."""
+"""The timeout for a node to create a snapshot, and then for each chunk of the snapshot to reach the caller."""
 RESTORE_S = 600.0
 
 _REPEATABLE = ("session/renew/", "session/destroy/")
 """Writes that have the same effect if they are applied twice, whatever happens in between."""
 _ABOUT_HOST = ("session/create", "event/list")
 _PUBLIC = ("status/leader", "status/peers", "catalog/datacenters")
-"""What needs no token in Consul."""
+"""The endpoints that need no token in Consul."""
 _PASSED = ("x-consul-", "x-coordinator-", "content-type", "allow")
 
 
@@ -50,7 +50,7 @@ def is_sendable(token: str) -> bool:
 
 
 class Relay:
-    """Serves all paths that the agent does not."""
+    """Forwards the requests for which the agent has no endpoint of its own."""
 
     def __init__(self, host: AgentHost, tokens: KnownTokens) -> None:
         self._host = host
@@ -76,7 +76,7 @@ class Relay:
             pairs.append(f"after={self._host.sync.began}")
         target = f"{path}?{'&'.join(pairs)}"
         if path == "snapshot" and request.method == "PUT":
-            # In parts, as it may be larger than the agent's memory.
+            # Stream the snapshot, because it may be larger than the agent's memory.
             parts = request.content.iter_any()
             reply = await self._nodes.ask(
                 "PUT", target, parts, token=token, repeatable=False, attempt_s=RESTORE_S
@@ -105,7 +105,7 @@ class Relay:
         return await self._stale(question, target, query.get("index", ""), wait_s, kept_s)
 
     async def _download(self, request: web.Request, target: str, token: str) -> web.StreamResponse:
-        """Passes a snapshot on in parts, as it may be larger than the agent's memory."""
+        """Streams a snapshot to the caller, because it may be larger than the agent's memory."""
         response = web.StreamResponse(headers=HEADERS)
 
         async def copy(source: aiohttp.ClientResponse) -> None:
@@ -181,7 +181,7 @@ class Relay:
             size = len(reply.body) + sum(map(len, question))
             self._remembered.put(question, reply._replace(headers=_passed(reply.headers)), size)
         else:
-            # For example, the token was revoked.
+            # A reply without an index is an error, for example for a revoked token. Stop serving the cached answer.
             self._remembered.drop(question)
 
 

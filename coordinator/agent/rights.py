@@ -16,7 +16,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import CONTROL, NONE, READ, RIGHTS, WRITE
 
 AGE_S_MAX = 30.0
-"""How long an answer of the cluster is used, as with Consul's `acl.token_ttl`; in an outage, until that is over."""
+"""How long a token's rights are cached, like Consul's `acl.token_ttl`. An outage extends this until it ends."""
 ANSWERS_MAX = 4_096
 _UNKNOWN = "the rights of this token are not known"
 
@@ -29,7 +29,7 @@ def _require(level: int | None, access: int) -> None:
 
 
 class Rights:
-    """`token`: the one that a caller has sent. The methods raise ConsulError."""
+    """Checks callers' rights. In the public methods, `token` is the caller's token, and refusals raise ConsulError."""
 
     def __init__(self, host: AgentHost, tokens: KnownTokens) -> None:
         self._host = host
@@ -37,7 +37,7 @@ class Rights:
         self._answers: dict[tuple[str, str], tuple[int, float]] = {}
 
     async def _access(self, token: str, names: Iterable[str]) -> dict[str, int]:
-        """Returns the access to services, without those for which it is unknown."""
+        """Returns the token's access level for each service name. Names whose level is unknown are omitted."""
         host, now_s = self._host, asyncio.get_running_loop().time()
         names, token = set(names), host.token_of_caller(token)
         if host.sync.authentication is False:
@@ -49,7 +49,7 @@ class Rights:
             try:
                 levels = msgspec.json.decode(await self._ask(token, asked), type=list[int])
             except Unavailable:
-                # Another request may have been refused meanwhile.
+                # Read the cache again: meanwhile, the cluster may have refused this token in another request.
                 return {name: level for name, (level, _) in self._kept(token, names).items()}
             for name, level in zip(asked, levels, strict=True):
                 self._answers.pop((token, name), None)
@@ -59,7 +59,7 @@ class Rights:
         return {name: level for name, (level, _) in known.items()}
 
     def _kept(self, token: str, names: Iterable[str]) -> dict[str, tuple[int, float]]:
-        """Returns the answers since the token's rights last changed, and all refusals."""
+        """Returns the access levels cached since the token's rights last changed, and cached refusals of any age."""
         void_s = asyncio.get_running_loop().time() - self._tokens.age_s_max(token)
         found = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
         return {n: each for n, each in found.items() if each[1] >= void_s or each[0] == NONE}
@@ -70,7 +70,8 @@ class Rights:
         except ConsulError as error:
             if error.code != 403:
                 raise
-            # Otherwise, a revoked token would get its rights and its services back in an outage.
+            # Forget the token's cached rights, and cache a refusal for its services. Otherwise, a revoked token would
+            # get its rights and its services back in an outage.
             self._answers = {key: each for key, each in self._answers.items() if key[0] != token}
             for service in self._host.registry.services.values():
                 if service.token == token:
@@ -82,15 +83,17 @@ class Rights:
         return HOST if id == HOST else None if service is None else service.definition.name
 
     async def _by_id(self, token: str, ids: Iterable[str]) -> dict[str, int | None]:
-        """Returns the access to registered services, or the host; None: it is unknown."""
+        """Returns the access level for each id of a registered service or the host. An unknown level is None."""
         names = {id: name for id in ids if (name := self._name_of(id)) is not None}
         access = await self._access(token, names.values())
         return {id: access.get(name, self._presumed(token, id)) for id, name in names.items()}
 
     def _presumed(self, token: str, id: str) -> int | None:
-        """In an outage, a token may change what it has registered, unless its rights are known to have changed.
+        """Returns the access level to assume if the cluster can't be asked, or None to assume nothing.
 
-        If authentication was last off, and the agent's settings expect no tokens, every caller may.
+        In an outage, a token may change what it has registered, unless its rights are known to have changed.
+
+        If authentication was last off, and the agent's settings expect no tokens, every caller may write.
         """
         if self._host.authentication_was_off and not self._host.options.expects_tokens:
             return WRITE
@@ -100,26 +103,27 @@ class Rights:
         return WRITE if own and not changed else None
 
     async def require(self, token: str, *ids: str, access: int = WRITE) -> None:
-        """Raises unless the caller has this access to those of the services that exist."""
+        """Raises unless the caller has `access` to each service in `ids`. Unknown ids are ignored."""
         for level in (await self._by_id(token, ids)).values():
             _require(level, access)
 
     async def require_viewer(self, token: str) -> None:
-        """Raises unless the caller may see the description of the agent, as every user may."""
+        """Raises unless the caller may see the agent's description. Every user has that right."""
         if not self._host.is_recovery_token(token):
             await self.require(token, HOST, access=READ)
 
     async def require_agent(self, token: str, right: str = CONTROL, *, fresh: bool = False) -> None:
-        """Raises unless the caller has the right CONTROL or LOG. The agent's recovery token needs no cluster.
+        """Raises unless the caller has the right CONTROL or LOG. The recovery token passes even in an outage.
 
-        `fresh`: no earlier answer of the cluster is used, as the caller could give itself lasting rights.
+        `fresh` bypasses the cache. Use it for requests with which the caller could give itself lasting rights.
         """
         if self._host.is_recovery_token(token):
             return
         for name in (right, HOST) if fresh else ():
             self._answers.pop((self._host.token_of_caller(token), name), None)
         access = await self._access(token, [right, HOST])
-        # Nodes of an earlier release know no rights to agents, and leave them to the owners of hosts.
+        # Nodes of earlier releases don't know the rights CONTROL and LOG, and answer NONE. The caller must then own the
+        # host.
         _require(access.get(HOST if access.get(right) == NONE else right), WRITE)
 
     async def require_name(self, token: str, name: str) -> None:
@@ -128,7 +132,7 @@ class Rights:
             raise ConsulError(403, "Permission denied")
 
     async def readable(self, token: str, ids: set[str]) -> set[str]:
-        """Returns those of `ids` that the caller may see. Raises if unknown rights would leave the result empty."""
+        """Returns the `ids` that the caller may see. Raises if unknown rights would leave the result empty."""
         found = await self._by_id(token, [HOST, *self._host.registry.services])
         levels = {id: level for id, level in found.items() if id in ids}
         visible = {id for id, level in levels.items() if level is not None and level >= READ}

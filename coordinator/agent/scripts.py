@@ -31,9 +31,9 @@ class _Script(asyncio.SubprocessProtocol):
 async def run(
     command: Sequence[str], given: bytes = b"", variables: Mapping[str, str] = {}
 ) -> tuple[int | None, str]:
-    """Returns the exit code and the end of the output; None: it could not be started.
+    """Runs a command, and returns its exit code and the end of its output. The code is None if it can't start.
 
-    If this is cancelled, the command is killed with all that it has started.
+    If this coroutine is cancelled, the command's whole process group is killed.
     """
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     try:

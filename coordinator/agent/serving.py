@@ -44,7 +44,7 @@ Address = tuple[str, int]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 STOP_S = 0.5
-"""How long requests may take to end."""
+"""How long the agent waits for running requests when it stops."""
 BACKLOG = 1024
 WATCH_S = 1.0
 """How often `auto_reload_config` looks at the files."""
@@ -53,7 +53,7 @@ log = structlog.get_logger()
 
 
 class Places(NamedTuple):
-    """Where an agent listens, and whom it asks for foreign names."""
+    """The addresses at which an agent listens, and the DNS servers that it asks for names outside its domains."""
 
     http: Sequence[Address]
     dns: Sequence[Address]
@@ -65,7 +65,7 @@ async def serve(
 ) -> None:
     """Runs an agent until a signal or `agent/leave` stops it. Raises ConfigError or FatalError.
 
-    `watched`: the files and folders whose changes cause a reload.
+    `watched` lists the files and folders whose changes cause a reload.
     """
     loop, stopped, leaves = asyncio.get_running_loop(), asyncio.Event(), False
     seen = files.versions(watched)
@@ -119,7 +119,7 @@ async def running(
     loop = asyncio.get_running_loop()
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(host.nodes.close)
-        # Callers wait at the ports while the agent joins, instead of being refused.
+        # Bind the ports first, so that callers wait while the agent joins the cluster, instead of being refused.
         http = [stack.enter_context(_bound(each, socket.SOCK_STREAM)) for each in places.http]
         tcp = [stack.enter_context(_bound(each, socket.SOCK_STREAM)) for each in places.dns]
         udp = [stack.enter_context(_bound(each, socket.SOCK_DGRAM)) for each in places.dns]
@@ -161,7 +161,7 @@ def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
     try:
         if kind == socket.SOCK_STREAM:
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            # Connections inherit it.
+            # Accepted connections inherit TCP_NODELAY from the listening socket.
             bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         bound.bind(address)
         if kind == socket.SOCK_STREAM:
@@ -232,7 +232,10 @@ async def _greet(request: web.Request) -> web.Response:
 
 
 async def _readiness(host: AgentHost, request: web.Request) -> web.Response:
-    """Says whether the host is alive in the catalog. The reason is in the log, as anybody may ask."""
+    """Says whether the host is alive in the catalog.
+
+    The reason for a failure is only logged, because this endpoint needs no token.
+    """
     if not host.sync.joined:
         return web.Response(text="the host is not in the cluster: see the agent's log", status=503)
     return web.Response(text="ok")

@@ -18,16 +18,19 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
 
 REFUSED_PAUSE_S = 30.0
-"""Before a service that the cluster has refused is offered again."""
+"""How long the agent waits before it retries a service that the cluster has refused."""
 CONFLICT = 409
 FORMER_BEATS_MAX = 20
-"""For this many heartbeats, a new agent waits for the end of another host with its id."""
+"""For how many heartbeats a starting agent waits for another host with the same agent id to fail.
+
+If that host fails, it is taken for this host under a former name, and is removed from the catalog.
+"""
 
 log = structlog.get_logger()
 
 
 class _NotJoined(Unavailable):
-    """The catalog does not have the host, or has it from another agent."""
+    """The catalog does not have the host, or another agent has registered a host with its name."""
 
 
 class Identity(NamedTuple):
@@ -37,19 +40,19 @@ class Identity(NamedTuple):
     id: str
     address: str
     datacenter: str
-    """Empty: any."""
+    """The datacenter name that the cluster must have. If it is empty, any name is accepted."""
     ttl_s: float
 
 
 class Entry(NamedTuple):
-    """A service, or the host, as it is sent."""
+    """The request body and the token with which a service, or the host, is written to the catalog."""
 
     body: bytes
     token: str
 
 
 class Wanted(Protocol):
-    """What the catalog is to have."""
+    """The desired state of the host and its services, which `Sync` writes to the catalog."""
 
     @property
     def own_token(self) -> str: ...
@@ -59,16 +62,16 @@ class Wanted(Protocol):
         ...
 
     def entry(self, id: str) -> Entry | None:
-        """Returns a service, or the host; None: there is none."""
+        """Returns the entry for a service or the host, or None if no service has this id."""
         ...
 
     async def note_authentication(self, *, off: bool) -> None:
-        """Keeps for the next start whether the cluster has authentication off."""
+        """Saves for the agent's next start whether the cluster has authentication off."""
         ...
 
 
 class Sync:
-    """Sends heartbeats, and writes what differs. All these requests can be repeated."""
+    """Sends heartbeats, and writes the entries that differ from the catalog. All its requests are safe to retry."""
 
     def __init__(self, nodes: Nodes, identity: Identity, wanted: Wanted) -> None:
         self._nodes = nodes
@@ -77,28 +80,28 @@ class Sync:
         self.failed: set[str] = set()
         """The services that are to be removed because a check was critical for too long."""
         self._marks: dict[str, int] = {}
-        """What the catalog was last seen to have; see `Pulse.marks`."""
+        """The last known mark (checksum) of each entry in the catalog, by id; see `Pulse.marks`."""
         self._written: dict[str, tuple[Entry, int]] = {}
-        """What was last written, with its mark after that."""
+        """The entry last written for each id, and the mark that the write returned."""
         self._refused: dict[str, tuple[Entry | None, float]] = {}
         self.denied: dict[str, str] = {}
-        """By the id of a service, its token, if the cluster does not let that write it."""
+        """The token of each service whose write the cluster has refused for lack of rights, by the service's id."""
         self._due = asyncio.Event()
         self._trouble = ""
         self._left = False
         self._if_lost: Callable[[], None] | None = None
         self.lock = asyncio.Lock()
-        """Held for each write, so that an old one does not follow a new one."""
+        """The lock that serializes writes, so that an older write can't overwrite a newer one."""
         self.authentication: bool | None = None
-        """Whether the cluster has it on; None: unknown."""
+        """Whether the cluster has authentication on, or None before the first successful heartbeat."""
         self._accounts_revision = 0
         self.accounts_changed_at_s = 0.0
         """When the agent last heard of a change of users, roles or tokens."""
         self.beaten = asyncio.Event()
-        """Set by each heartbeat that the cluster accepts."""
+        """An event that is set by each heartbeat that the cluster accepts."""
         self.datacenter = identity.datacenter or "dc1"
         self.began = 0
-        """The cluster's revision at the first heartbeat; 0: unknown."""
+        """The cluster's revision at the first heartbeat, or 0 if it is unknown."""
         self._leader = ""
         self._former_beats = FORMER_BEATS_MAX
         self._former: list[str] = []
@@ -106,7 +109,7 @@ class Sync:
 
     @property
     def leader(self) -> str:
-        """The address of the leader; empty: it is unknown."""
+        """The address of the leader, or an empty string if it is unknown."""
         return self._leader if self.connected else ""
 
     @property
@@ -120,7 +123,7 @@ class Sync:
         return not self._trouble
 
     def wake(self) -> None:
-        """Has the differences written soon."""
+        """Wakes `repair`, which writes the entries that differ from the catalog."""
         self._due.set()
 
     async def ask(
@@ -135,7 +138,7 @@ class Sync:
         name: str = "",
         former: str = "",
     ) -> bytes:
-        """Sends a request of `host_protocol`; with `name`, about another host. Raises ConsulError."""
+        """Sends a request of `host_protocol` about this host, or about the host `name`. Raises ConsulError."""
         identity = self._identity
         query = urlencode(
             {"agent": identity.id, "dc": identity.datacenter, "id": id, "former": former}
@@ -168,7 +171,7 @@ class Sync:
             await self._repair([HOST])
 
     async def beat(self) -> None:
-        """Sends heartbeats, for ever."""
+        """Sends heartbeats until the task is cancelled."""
         ttl_s = self._identity.ttl_s
         while True:
             await asyncio.sleep(ttl_s / (10 if self._nodes.down else 3) * random.uniform(0.9, 1.1))
@@ -215,7 +218,7 @@ class Sync:
         return True
 
     async def repair(self) -> None:
-        """Writes the differences whenever there may be some, for ever."""
+        """Runs forever. After each `wake`, writes the entries that differ from the catalog."""
         while True:
             await self._due.wait()
             self._due.clear()
@@ -254,12 +257,13 @@ class Sync:
                     await self.write(id, entry)
                     self.denied.pop(id, None)
                 except Unavailable:
-                    # The next heartbeat begins again.
+                    # A non-empty `_refused` makes the next successful heartbeat start another repair.
                     self._refused[id] = None, 0.0
                     return
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
-                    # A removal has no entry that would differ once the agent has a new token.
+                    # A new token changes an entry, which ends its pause early. A removal has no entry, so it is retried
+                    # without the pause.
                     lasting = error.code < 500 and entry is not None
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:
@@ -271,9 +275,9 @@ class Sync:
                         self._refused[id] = None, 0.0
 
     async def report(self, id: str, entry: Entry | None) -> bool:
-        """Writes only the health of a service, with the agent's own token, as the service's may have ended.
+        """Writes only the health of a service, with the agent's own token, in case the service's token is invalid.
 
-        Returns False if the catalog has no such service. Hold the lock. Raises ConsulError.
+        Returns False if the catalog has no such service. The caller must hold `lock`. Raises ConsulError.
         """
         if id == HOST or entry is None or id not in self._marks:
             return False
@@ -282,7 +286,10 @@ class Sync:
         return True
 
     async def write(self, id: str, entry: Entry | None) -> None:
-        """Writes or removes a service, unless the catalog is known to agree. Hold the lock. Raises ConsulError."""
+        """Writes a service or the host, or removes a service if `entry` is None. Raises ConsulError.
+
+        Does nothing if the catalog is known to be up to date. The caller must hold `lock`.
+        """
         mark = self._marks.get(id)
         if entry is not None:
             self.failed.discard(id)
@@ -296,7 +303,7 @@ class Sync:
             raise Unavailable("the host has not joined")
         if id == HOST and mark is None:
             await self._update_listed()
-        # Until the reply, either version may be there.
+        # Forget the last write: until the reply arrives, the catalog may have the old or the new version.
         written = self._written.pop(id, None)
         lost = written is not None and entry is not None and mark is None
         if lost and id == HOST:
@@ -321,7 +328,10 @@ class Sync:
         self._written[id] = entry, self._marks[id]
 
     async def _update_listed(self) -> None:
-        """Updates the listed services before the host returns, as their old results would then count again."""
+        """Updates the services that are still in the catalog, before a failed host joins again.
+
+        Otherwise their outdated check results would take effect as soon as the host is alive.
+        """
         for id in self._marks.keys() - {HOST}:
             entry = self._wanted.entry(id)
             try:
@@ -331,12 +341,12 @@ class Sync:
             except Unavailable:
                 raise
             except ConsulError:
-                # The repair tries this service again, and logs why it is refused.
+                # `_repair` retries this service, and logs why it is refused.
                 with contextlib.suppress(ConsulError):
                     await self.report(id, entry)
 
     async def stop(self) -> None:
-        """Sends a last heartbeat, so that a restart has the whole TTL."""
+        """Sends a last heartbeat, so that the agent has a full TTL to restart before its host counts as failed."""
         if not (self._left or self._trouble):
             await self._beat()
 

@@ -48,7 +48,7 @@ class Views:
         )
 
     async def _visible(self, request: web.Request, ids: Iterable[str]) -> list[str]:
-        """Returns those of `ids` that the caller may see; the first may be the host."""
+        """Returns the `ids` that the caller may see, sorted. If HOST is among them, it comes first."""
         readable = await self._rights.readable(token_of(request), set(ids))
         return sorted(readable & {HOST, *self._host.registry.services})
 

@@ -26,7 +26,7 @@ RETRY_S = 5.0
 INDEX = "X-Consul-Index"
 
 Follow = Callable[[str, Callable[[], str], float], AsyncIterator[Reply]]
-"""`follow` without the nodes. An empty token stands for the default one."""
+"""The type of `follow` with its argument `nodes` already bound. An empty token stands for the default token."""
 
 log = structlog.get_logger()
 
@@ -73,7 +73,7 @@ class Watch(Document, forbid_unknown_fields=True):
             raise ValueError("a watch needs either `args` or `handler`")
 
     def target(self) -> str:
-        """Returns the path and the query that it follows."""
+        """Returns the path and the query string of the watch's blocking query."""
         path = {
             "key": f"kv/{self.key.removeprefix('/')}",
             "keyprefix": f"kv/{self.prefix.removeprefix('/')}",
@@ -100,9 +100,9 @@ class Watch(Document, forbid_unknown_fields=True):
 async def follow(
     nodes: Nodes, target: str, token: Callable[[], str], wait_s: float
 ) -> AsyncIterator[Reply]:
-    """Yields the results of a blocking query, for ever. `target` has a `?`.
+    """Repeats a blocking query forever, and yields each result. `target` must contain a `?`.
 
-    If the token is refused, that is a result with the status 403.
+    If the token is refused, yields an empty reply with the status 403.
     """
     index, failing = "0", False
     while True:
@@ -133,7 +133,7 @@ async def follow(
 
 
 async def run(watch: Watch, events: Events, replies: Follow) -> None:
-    """Calls the handler for each result that differs from the last, for ever."""
+    """Runs a watch forever, and calls its handler for each result that differs from the previous result."""
     new, first, last = events.of_watch(watch.name), True, None
     async for reply in replies(watch.target(), lambda: watch.token, WAIT_S_DEFAULT):
         if reply.status == 403 or reply.body == last:
@@ -158,7 +158,7 @@ async def run(watch: Watch, events: Events, replies: Follow) -> None:
 
 
 async def _post(handler: HttpHandler, content: bytes, index: str) -> str:
-    """Returns why the request has failed; empty: it has not."""
+    """Sends a result to an HTTP handler. Returns the reason for a failure, or an empty string on success."""
     headers = {name: ", ".join(values) for name, values in handler.header.items()}
     headers |= {"Content-Type": "application/json", INDEX: index}
     timeout = aiohttp.ClientTimeout(total=handler.timeout.seconds)
