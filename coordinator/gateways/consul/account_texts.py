@@ -10,7 +10,7 @@ from coordinator.node.interface import State
 from coordinator.state.consul.sessions import ROOT
 
 TEXTS = ROOT + b"acl/"
-"""Below this, an account may have a key for what it has no field for. Others than root may be able to write it."""
+"""The prefix of the keys with the accounts' texts. Users other than root may be able to write these keys."""
 
 
 def is_missing(state: State, key: bytes) -> bool:
@@ -20,7 +20,7 @@ def is_missing(state: State, key: bytes) -> bool:
 
 
 def edited_at(state: State, name: str) -> int:
-    """Returns the revision of the last edit of a user's role or policies; 0: it has none."""
+    """Returns the revision of the last edit of a user's role or policies, or 0 if the user has neither."""
     names = (name, *user.roles) if (user := state.accounts.user(name)) else ()
     found = (state.get(TEXTS + each.encode()) for each in names)
     return max((kv.mod_revision for kv in found if kv), default=0)

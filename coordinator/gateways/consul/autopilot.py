@@ -25,7 +25,7 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class Configuration(Document, rename="pascal"):
-    """A threshold of 0 is none."""
+    """Autopilot's configuration. A threshold of 0 means no limit."""
 
     cleanup_dead_servers: bool = False
     last_contact_threshold: Duration = Duration(0)
@@ -48,7 +48,7 @@ class Configuration(Document, rename="pascal"):
             raise ConsulError(501, f"{names} are not supported: `coordctl member` chooses voters")
 
     def document(self) -> dict[str, object]:
-        """Returns it as clients see it, and as it is stored."""
+        """Returns the configuration as clients see it, and as it is stored."""
         found: dict[str, object] = msgspec.to_builtins(self, enc_hook=format_duration)
         return found
 

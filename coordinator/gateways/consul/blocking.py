@@ -29,24 +29,27 @@ from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator.work.steps import TimeSlicer
 
 IDLE_QUERIES_MAX = 1_000
-"""Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
+"""The maximum number of queries that stay cached while no request waits for them.
+
+Such a query is kept until its keys change, because its client usually repeats the request at once.
+"""
 BODIES_SIZE_BYTES_MAX = 64 * 1024 * 1024
-"""Encoded answers that are kept."""
+"""The maximum total size of the cached answers."""
 ITEM_SIZE_BYTES = 64
-"""About what an answer takes for each item that it has not encoded yet."""
+"""The estimated memory that an answer needs for each item that it has not encoded yet."""
 WHOLE_SIZE_BYTES_MAX = 8 * 1024 * 1024
-"""A longer list is never in memory as JSON: each request encodes it as fast as its client reads."""
+"""The size above which a list's JSON is not cached. Each request then encodes the list as fast as its client reads."""
 
 
 class LongList(NamedTuple):
     """A list that is encoded in parts, between which other work runs."""
 
     items: Sequence[Any]
-    """They must not change meanwhile."""
+    """The items of the list. They must not change while the list is being encoded."""
     document_of: Callable[[Any], object]
-    """Returns None for an item that is left out."""
+    """Converts an item to its JSON document, or returns None to omit the item."""
     size_bytes: int
-    """About that of the JSON."""
+    """The estimated size of the list as JSON."""
     around: tuple[bytes, bytes] = (b"[", b"]")
 
     def parts(self) -> Iterator[bytes]:
@@ -67,15 +70,15 @@ class LongList(NamedTuple):
 
 
 class Pieces(NamedTuple):
-    """The members of an array or an object, each of which is encoded when it is its turn."""
+    """The members of a JSON array or object, which are encoded lazily, one at a time."""
 
     members: Iterator[bytes]
-    """Empty ones are left out. It may raise RequestError."""
+    """The encoded members. Empty members are skipped. The iterator may raise RequestError."""
     around: tuple[bytes, bytes] = (b"[", b"]")
 
 
 class Answer:
-    """What a query finds."""
+    """The result of evaluating a query."""
 
     __slots__ = (
         "_before",
@@ -111,14 +114,16 @@ class Answer:
         holders: Holders | None = None,
         view: int | None = None,
     ) -> None:
-        """`document`: see `encoded`. `keys`: those whose changes can change the answer.
+        """`document` is a `LongList`, `Pieces`, or any value that `encoded` accepts.
 
-        `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
-        stayed the same, if the index also rises with other changes. `items`: how many `Pieces` are made from.
-        `holders`: of the locks that it shows. `view`: for a list that rights filter, a hash of the names in it.
+        `keys` are the keys whose changes can change the answer. `hash` is set by endpoints that block on a content hash
+        instead of the index. `changed` is the revision of the answer's last change; pass it if `index` also rises with
+        unrelated changes. `items` is the number of items behind a `Pieces` document, for estimating its memory.
+        `holders` are the sessions that hold the locks in the answer. If the answer is a list that is filtered by the
+        user's rights, `view` is a hash of the names in that list.
         """
         self._before = b""
-        """What comes before the next member."""
+        """The separator to write before the next member of the JSON array or object."""
         self._rest: Pieces | None = None
         self._failure: Exception | None = None
         self._streamed: LongList | None = None
@@ -131,9 +136,9 @@ class Answer:
             self._rest, self._lock, document = document, TurnLock(), document.around[0]
         self._body = Body(encoded(document))
         self.size_bytes = self._body.size_bytes + items * ITEM_SIZE_BYTES
-        """Of what is encoded so far, and of what that is made from."""
+        """The estimated memory of the JSON that is encoded so far, plus the items from which it is made."""
         self.grown: Callable[[Answer], None] = lambda _: None
-        """Called when more is encoded."""
+        """A callback that runs whenever more of the answer has been encoded."""
         # With an index of 0, clients would ask again without a pause.
         self.index = max(index, 1)
         self.changed = changed or self.index
@@ -165,7 +170,7 @@ class Answer:
 
     async def _encode(self, pieces: Pieces, slicer: TimeSlicer) -> None:
         try:
-            # If this request is cancelled, the next one continues.
+            # If this request is cancelled, the next request continues the encoding.
             for member in pieces.members:
                 if member:
                     self._body.add(self._before, member)
@@ -183,7 +188,7 @@ class Answer:
 
 
 def encoded(document: object) -> bytes:
-    """Returns the body for a document: JSON. Bytes are the body already, and None is an empty one."""
+    """Encodes a document as JSON. Bytes are returned unchanged, and None becomes an empty body."""
     if isinstance(document, bytes):
         return document
     return b"" if document is None else msgspec.json.encode(document)
@@ -194,14 +199,14 @@ Look = Callable[[], Answer]
 
 
 class Identity(NamedTuple):
-    """Requests with the same one share a query."""
+    """The cache key of a query. Requests with equal identities share one query."""
 
     user: str
     question: Hashable
 
 
 class Query:
-    """What the requests for the same thing share."""
+    """The watches and the cached answer that identical requests share."""
 
     __slots__ = ("answer", "identity", "look", "outdated", "version", "waiters", "watchers")
 
@@ -209,9 +214,9 @@ class Query:
         self.identity = identity
         self.look = look
         self.answer: Answer | None = None
-        """None: it was dropped to save memory."""
+        """The cached answer, or None if it was evicted to save memory."""
         self.version: Hashable = None
-        """That of the last answer."""
+        """The `version` of the last answer."""
         self.outdated = False
         self.watchers: list[Watcher] = []
         self.waiters: dict[Turn[Answer | None], None] = {}
@@ -221,7 +226,7 @@ class Queries:
     """The blocking queries of a node."""
 
     def __init__(self, system: User) -> None:
-        """`system`: watches the keys. Each answer is found with the rights of its own user."""
+        """Watches the keys as the user `system`. Each answer is found with the rights of its own user."""
         self._node = system.node
         self._catalog = system.catalog
         self._stream = system.node.open_watch_stream()
@@ -231,14 +236,14 @@ class Queries:
         self._by_watch: dict[int, Query] = {}
         self._idle: dict[Query, None] = {}
         self._outdated: dict[str, dict[Query, None]] = {}
-        """By user. They take turns, and the next one comes first."""
+        """The queries to evaluate again, by user. Users take turns, and the first user in the dict is next."""
         self._bodies: dict[Query, int] = {}
         """The sizes of the kept answers, the oldest first."""
         self._size_bytes = 0
         system.node.on_accounts_change(self._accounts_changed)
 
     def answer(self, identity: Identity, look: Look, revision: int) -> Answer:
-        """Returns the current answer, and keeps it. `revision`: `look` sees at least this one."""
+        """Returns the current answer, and caches it. `look` must see the state at `revision` or later."""
         query = self._queries.get(identity)
         if query is None:
             answer = look()
@@ -253,7 +258,7 @@ class Queries:
         return query.answer
 
     async def change(self, identity: Identity, wait_s: float) -> Answer | None:
-        """Returns the next answer that differs; None after this time. Call it right after `answer`.
+        """Waits for a changed answer and returns it, or returns None after `wait_s`. Call this right after `answer`.
 
         Raises RequestError.
         """
@@ -276,17 +281,17 @@ class Queries:
         answer = look()
         if answer.view is not None:
             edited = edited_at(self._node.state, user)
-            # An index ahead of the catalog would hide the changes in between.
+            # Don't exceed the catalog's revision, or the client would miss changes that the catalog applies later.
             edited = min(edited, self._catalog.seen) if catalog else edited
             answer.index, answer.changed = max(answer.index, edited), max(answer.changed, edited)
         return answer
 
     def stale_wait_s(self, answer: Answer) -> float:
-        """Returns the staleness up to which a client that has this answer may wait for the next."""
+        """Returns for how many seconds this member may be stale while a client with `answer` keeps waiting."""
         return math.inf if answer.holders is None else answer.holders.stale_wait_s(self._node)
 
     async def run(self) -> None:
-        """Evaluates the queries whose keys have changed, for ever."""
+        """Runs forever, and evaluates each query again when its keys have changed."""
         while True:
             if not self._outdated:
                 await self._stream.wait()
@@ -318,7 +323,7 @@ class Queries:
 
     def _accounts_changed(self, _: Concerned) -> None:
         for query in self._queries.values():
-            # That lets `run` continue.
+            # Waking one watcher ends the wait in `run`, which then evaluates the outdated queries.
             for watcher in query.watchers[:1]:
                 self._stream.wake(watcher)
             self._mark_outdated(query)
@@ -356,9 +361,10 @@ class Queries:
             self._take(query, answer, revision)
 
     def _take(self, query: Query, answer: Answer, revision: int) -> None:
-        """Makes an answer the current one, and gives it to those who wait for another."""
+        """Stores a query's new answer, and passes it to the waiting requests if it differs from the last answer."""
         self._unwatch(query)
-        # `_accounts_changed` needs a watch, and no entry or instance has the empty key.
+        # `_accounts_changed` needs a watch for every query. So an answer without keys watches the empty key, which no
+        # entry or instance uses.
         for selector in answer.keys or (Selector(b""),):
             number = next(self._numbers)
             query.watchers.append(self._stream.create(number, Filter(selector), revision + 1))
@@ -373,11 +379,11 @@ class Queries:
                 self._give(query, waiter, answer)
 
     def _give(self, query: Query, waiter: Turn[Answer | None], answer: Answer | None) -> None:
-        """Lets a request continue in a turn of its user. If it is given another answer until then, it takes that."""
+        """Schedules a waiting request to resume in its user's turn. A newer answer before then replaces `answer`."""
         self._scheduler.release(query.identity.user, Kind.EVENTS, waiter, answer)
 
     def _count(self, query: Query, answer: Answer) -> None:
-        """Takes note of the size of an answer, if it is still kept."""
+        """Records the size of an answer that is still cached, and evicts the oldest answers if the cache is full."""
         if query.answer is answer:
             self._size_bytes += answer.size_bytes - self._bodies.get(query, 0)
             self._bodies[query] = answer.size_bytes

@@ -26,25 +26,27 @@ def is_loopback(host: str) -> bool:
 
 
 class Proxies:
-    """The proxies that are trusted to name their clients."""
+    """The proxies that are trusted to report their clients' addresses in X-Forwarded-For."""
 
     def __init__(self, networks: Iterable[str]) -> None:
         self._networks = [ipaddress.ip_network(network) for network in networks]
 
     def trusts(self, peer: str) -> bool:
-        """Returns whether an address is that of such a proxy. Raises ConsulError."""
+        """Returns whether an address belongs to a trusted proxy. Raises ConsulError."""
         return any(_parse(peer) in network for network in self._networks)
 
     def address_of(self, peer: str, forwarded: Iterable[str]) -> str:
-        """Returns the caller's address. `forwarded`: the headers X-Forwarded-For. Raises ConsulError.
+        """Returns the caller's address. `forwarded` holds the X-Forwarded-For headers. Raises ConsulError.
 
-        Each proxy appends its client. What stands before the last address that is no proxy, anybody may have written.
+        Each proxy appends the address of its client. The caller is the last address that is not a trusted proxy.
+        Earlier entries are ignored, because anybody could have forged them.
         """
         address = _parse(peer)
         hops = [hop for header in forwarded for hop in header.split(",")]
         while hops and any(address in network for network in self._networks):
             client = _parse(hops.pop().strip())
-            # The loopback of a proxy is not that of this node.
+            # If a remote proxy reports a loopback address, the caller runs on the proxy's machine, so keep the proxy's
+            # address.
             if is_loopback(str(address)) or not is_loopback(str(client)):
                 address = client
             else:

@@ -30,13 +30,13 @@ from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
 
 BODY_SIZE_BYTES_MAX = 512 * 1024
-"""Consul's limit for a value, and here for every body."""
+"""The maximum size of a request body. It equals Consul's limit for the value of a key."""
 WAIT_S_DEFAULT = 300.0
 WAIT_S_MAX = 600.0
 JITTER = 1 / 16
-"""Waits are longer by up to this share, so that clients that began together don't keep returning together."""
+"""Waits are randomly extended by up to this fraction, so that clients that started together spread out."""
 PRETTY_SIZE_BYTES_MAX = 1024 * 1024
-"""Larger replies are not indented, which takes one step."""
+"""Larger replies are not indented, because indenting blocks the event loop until it is done."""
 NUMBER_MAX = (1 << 64) - 1
 
 _HOW_TO_ASK = frozenset(
@@ -50,7 +50,7 @@ BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | di
 
 @dataclass(frozen=True)
 class Frame:
-    """What all requests to a node share."""
+    """The objects that all requests to a node share."""
 
     site: Site
     settings: ConsulSettings
@@ -62,11 +62,14 @@ class Call:
     """One request. Its methods raise RequestError."""
 
     def __init__(self, frame: Frame, request: web.Request, caller: Caller, rest: str) -> None:
-        """`rest`: what the `*` of the route stands for, as it was sent."""
+        """`rest` is the part of the path that matches the route's `*`, still percent-encoded."""
         self._frame = frame
         self._rest = rest
         self._confirmed = False
-        """Whether a leader has confirmed a read. After a break, that may come before this member is current."""
+        """Whether a leader has confirmed a read for this request.
+
+        After an outage, the confirmation may arrive while this member still counts as stale.
+        """
         self._parameters = request.query
         self.request = request
         self.caller = caller
@@ -79,17 +82,20 @@ class Call:
 
     @property
     def name(self) -> str:
-        """What the `*` of the route stands for."""
+        """The decoded part of the path that matches the route's `*`."""
         return unquote(self._rest)
 
     @property
     def name_bytes(self) -> bytes:
-        """The same for keys, which need not be UTF-8."""
+        """`name` as bytes, for keys, which need not be UTF-8."""
         return unquote_to_bytes(self._rest.encode(errors="surrogateescape"))
 
     @property
     def address(self) -> str:
-        """The caller's IP address. For one on this machine's loopback, it is the host by which members reach it."""
+        """The caller's IP address.
+
+        A caller on the loopback interface gets the address by which the other members reach this machine.
+        """
         forwarded = self.request.headers.getall(hdrs.X_FORWARDED_FOR, ())
         address = self._frame.proxies.address_of(self.caller.peer, forwarded)
         if is_loopback(address):
@@ -99,7 +105,7 @@ class Call:
 
     @property
     def audience(self) -> Audience:
-        """Decides whether the caller gets the proxies of a service."""
+        """The caller's `Audience`, which decides whether it gets a service's proxies instead of the instances."""
         proxies = self.boolean("proxies") if self.has("proxies") else None
         with suppress(ConsulError):
             forwarded = hdrs.X_FORWARDED_FOR in self.request.headers
@@ -124,7 +130,7 @@ class Call:
         return name in self._parameters
 
     def text(self, name: str) -> str:
-        """Returns the first value of a parameter; empty: there is none."""
+        """Returns the first value of a parameter, or an empty string if the parameter is missing."""
         return self._parameters.get(name, "")
 
     def texts(self, name: str) -> list[str]:
@@ -132,14 +138,14 @@ class Call:
         return self._parameters.getall(name, [])
 
     def boolean(self, name: str) -> bool:
-        """Returns whether a parameter is there without a value, or with one that means true."""
+        """Returns whether a parameter is present with no value, or with a value that means true."""
         found = BOOLEANS.get(self._parameters.get(name, "0"))
         if found is None:
             raise ConsulError(400, f"Invalid value for ?{name}")
         return found
 
     def number(self, name: str) -> int | None:
-        """Returns a parameter that is an unsigned number of 64 bits; None: there is none."""
+        """Returns a parameter as an unsigned 64-bit integer, or None if the parameter is missing."""
         text = self._parameters.get(name)
         if text is None:
             return None
@@ -148,7 +154,7 @@ class Call:
         return int(text)
 
     async def body(self) -> bytes:
-        """Returns the body. Check the caller's rights first, as far as they don't depend on it."""
+        """Returns the body. Before calling this, make all checks of rights that don't need the body."""
         size = self.request.content_length or 0
         if size <= BODY_SIZE_BYTES_MAX:
             content = await self._frame.site.body_of(self.request)
@@ -166,7 +172,7 @@ class Call:
     # --- writing --------------------------------------------------------------------------------------
 
     async def propose(self, command: ClientCommand) -> Outcome:
-        """Proposes a command as the caller's user, and raises its failure."""
+        """Proposes a command as the caller's user, and raises RequestError if the command fails."""
         outcome = await self.node.offer(command, self.deadline)
         if isinstance(outcome.result, Failure):
             raise error_of(outcome.result)
@@ -176,12 +182,12 @@ class Call:
 
     @property
     def _stale(self) -> bool:
-        """Whether the client accepts what this member has now."""
+        """Whether the request allows a stale read, and this member's state is recent enough for it."""
         lag_s_max = lag_s_max_of(self._parameters)
         return lag_s_max > 0 and self.node.freshness.age_s_min <= lag_s_max
 
     async def read(self, *, catalog: bool = False, local: bool = False) -> int:
-        """Waits until the state, and if wanted the catalog, can be read; returns the revision that they have reached.
+        """Waits until the state can be read, and returns its revision. With `catalog`, waits for the catalog too.
 
         The read is linearizable, unless it is `local` or the client allows a stale one.
         """
@@ -206,9 +212,9 @@ class Call:
     ) -> web.Response:
         """Answers a read, which blocks if the client has the current index or hash already.
 
-        `catalog`: see `read`. `cached`: requests that don't block share the answer, too. `variant`: what
-        it depends on besides the request, its user and the keys. `exact_index`: clients look for the index in the
-        answer, so it is not raised after a restore.
+        `catalog` is passed to `read`. With `cached`, non-blocking requests also share the cached answer. `variant` must
+        contain anything that the answer depends on besides the request, its user and the watched keys. `exact_index`
+        keeps the index from being raised after a restore; set it if clients search the answer for the index.
         """
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
@@ -239,18 +245,18 @@ class Call:
         )
         identity = Identity(self.node.user, question)
         answer = queries.answer(identity, look, revision)
-        # A restore has changed every answer, also those whose index it took back.
+        # After a restore, every answer counts as changed, even if the restore has lowered its index.
         restored = self.node.state.restored_revision if index and not exact_index else 0
         if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
             changed = await self._change(
                 identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else stale_wait_s
             )
-            # A member that is still stale after a break may have applied only some of what it missed.
+            # A member that is still stale after an outage may have applied only some of what it missed.
             if changed is None or self.node.freshness.stale.is_set():
                 revision = await read()
                 changed = queries.answer(identity, look, revision)
                 if changed.status == 404:
-                    # The index of what is absent rises with changes that are not watched.
+                    # Bypass the cache, because the index of a 404 answer also rises with changes of unwatched keys.
                     changed = look()
             answer = changed
         return await self.respond(answer, max(restored, horizon))
@@ -302,7 +308,7 @@ def wait_s_of(text: str) -> float:
 
 
 def lag_s_max_of(parameters: Mapping[str, str]) -> float:
-    """Returns how old an answer may be, by `stale` and `max_stale`. Raises ConsulError."""
+    """Returns how old an answer may be, according to `stale` and `max_stale`. Raises ConsulError."""
     try:
         lag_s = parse_duration(text).seconds if (text := parameters.get("max_stale")) else 0
     except ValueError:
@@ -329,7 +335,7 @@ class Route(NamedTuple):
     """An endpoint."""
 
     method: str
-    """`*`: all."""
+    """The HTTP method, or `*` for all methods."""
     path: str
-    """Below `/v1/`. A final `*` stands for any text."""
+    """The path below `/v1/`. A final `*` stands for any text."""
     handler: Callable[[Call], Awaitable[web.StreamResponse]]

@@ -72,7 +72,7 @@ _KINDS = (b"service", b"instances", b"node", b"addr", b"query")
 _FAMILIES = {A: ("lan_ipv4", 4), AAAA: ("lan_ipv6", 16)}
 """For each type of record, the tag of the address that Consul prefers, and the size of such an address."""
 QUERIED_INSTANCES_MAX = 10_000
-"""A prepared query looks at no more, of those that have the first tag that it requires."""
+"""The maximum number of instances that a prepared query examines, after filtering by its first required tag."""
 
 
 def add_zone(host: Host) -> None:
@@ -93,7 +93,7 @@ def add_zone(host: Host) -> None:
 
 
 class Wishes(NamedTuple):
-    """What an agent's settings ask of an answer; the defaults ask for nothing."""
+    """An agent's DNS settings, which the node applies to its answers. The default values change nothing."""
 
     domain: Labels = ()
     ttl_s: int | None = None
@@ -101,7 +101,7 @@ class Wishes(NamedTuple):
     only_passing: bool = False
     records_max: int = 0
     truncates: bool = False
-    """Whether an answer that `records_max` shortens is marked."""
+    """Whether an answer that `records_max` shortens is marked as truncated."""
 
 
 class ConsulZone(Zone):
@@ -119,7 +119,10 @@ class ConsulZone(Zone):
         prepared: PreparedQueries | None = None,
         hosts: CheckedServices | None = None,
     ) -> None:
-        """The hosts' addresses come from `hosts`, so that a user who may discover only a service gets both families."""
+        """`hosts` is the catalog from which the addresses of hosts are read, regardless of the user's rights.
+
+        So a user who may only discover a service still gets both the IPv4 and the IPv6 address of its host.
+        """
         self._host_records = hosts or catalog
         self._datacenter = datacenter.encode()
         self._wishes = Wishes()
@@ -134,7 +137,7 @@ class ConsulZone(Zone):
         self._addresses_name = write_name((b"addr", self._datacenter, *domain))
 
     def following(self, wishes: Wishes) -> Self:
-        """Returns the zone as an agent is set up to serve it."""
+        """Returns a copy of the zone that applies an agent's DNS settings."""
         zone = copy.copy(self)
         zone._wishes, zone._variant = wishes, (wishes.domain, wishes.ttl_s, wishes.only_passing)
         if wishes.domain and wishes.domain != self._others.domain:
@@ -185,7 +188,7 @@ class ConsulZone(Zone):
             return self._query(query, labels[:-1])
         parents = (b"node",), (b"query",), (self._datacenter,), (b"dc",), (self._datacenter, b"dc")
         if labels in parents:
-            # Resolvers that ask for one label after the other would stop at NXDOMAIN.
+            # Answer without records: resolvers that use QNAME minimization would stop at NXDOMAIN.
             return self._positive(query, ())
         named = read_name((*labels, *domain), domain)
         if named.service == NODES:
@@ -218,7 +221,8 @@ class ConsulZone(Zone):
             every = (Zone._instances_of(self, named, own) or ())[:QUERIED_INSTANCES_MAX]
             matching = [*filter(prepared.matcher(wanted), every)]
             healthy = [each for each in matching if prepared.is_healthy(wanted, each)]
-            # The query may ignore the check that makes one critical.
+            # Treat the selected instances as healthy, because the query may ignore the check that makes an instance
+            # critical.
             chosen = [each if each.healthy else replace(each, state=PASSING) for each in healthy]
             return chosen or last_resort(matching)
 
@@ -245,16 +249,16 @@ class ConsulZone(Zone):
         return self._positive(query, self._addresses(query, (packed,)))
 
     def _names_at(self, packed: bytes) -> list[bytes]:
-        """As in Consul, the name of a node takes the place of those of its services."""
+        """Returns the names for a reverse lookup. As in Consul, a node's name replaces the names of its services."""
         there = self._catalog.at(packed)[:INSTANCES_MAX]
-        # The services of a node may all have other addresses than the node.
+        # Also look up the node by name, because none of its services may be registered at the node's address.
         on_node = self._on_node(node_name(str(ipaddress.ip_address(packed))))[:INSTANCES_MAX]
         own = [each for each in there if each.interface == INTERFACE]
         names = self._node_at(packed, (*own, *on_node)) or [self.name_of(i.service) for i in own]
         return names + [self._others.name_of(i.service) for i in there if i.interface != INTERFACE]
 
     def _node_at(self, packed: bytes, instances: Sequence[Instance]) -> list[bytes]:
-        """Returns the encoded name of the first of their nodes that has an address, if there is one."""
+        """Finds the first instance whose node has the address `packed`. Returns the node's encoded name in a list."""
         suffix = b".".join((b"node", self._datacenter, *self._domain)).decode()
         for instance in instances:
             own, name = own_of(instance), f"{instance.node}.{suffix}"
@@ -290,14 +294,18 @@ class ConsulZone(Zone):
         family, place, hosts = None, self._placed, self._host_records
         if query.type in _FAMILIES:
             family, place = query.type, partial(self._placed_in_family, query.type)
-            # A change of a host's addresses raises both numbers, and the result of a check only the first.
+            # Invalidate the cache when a host's addresses change, but not for each result of its checks. An address
+            # change raises both `changed_at` and `defined_at`, whereas a result raises only `changed_at`.
             revision = max(revision, min(hosts.changed_at(NODES), hosts.defined_at))
         asked = key, "placed", family, self._variant
         placed = self._chosen.get(asked, revision, lambda: [*map(place, every)])
         return super()._of_instances(query, named, placed, key, revision, ttl)
 
     def _placed_in_family(self, type: int, instance: Instance) -> Instance:
-        """Like `_placed`, but prefers a tagged address: that of the service, or of the host whose address it uses."""
+        """Like `_placed`, but prefers the service's tagged address for this type of record.
+
+        If the service has no such address and uses its host's address, the host's tagged address is preferred.
+        """
         placed = self._placed(instance)
         record = self._host_records.instance(NODES, portable_id(instance.node))
         if not (_may_have_other(type, instance) or (record and _may_have_other(type, record))):
@@ -313,7 +321,7 @@ class ConsulZone(Zone):
         return b"" if record is None else _tagged(type, own_of(record))
 
     def _placed(self, instance: Instance) -> Instance:
-        """Returns an instance with the address of its node, if its address is a name that stands for itself."""
+        """Returns the instance, with its node's address if its own address is the DNS name of its own service."""
         if instance.packed or not instance.address.isascii():
             return instance
         labels = read_domain(instance.address)
@@ -332,7 +340,10 @@ class ConsulZone(Zone):
 
 
 def _may_have_other(type: int, instance: Instance) -> bool:
-    """Returns False if the tagged address is surely missing or the main one, which saves decoding most instances."""
+    """Returns False if the tagged address is certainly missing or equal to the main address.
+
+    This quick test avoids decoding `own` for most instances.
+    """
     tag, own = _FAMILIES[type][0], instance.own
     return tag.encode() in own and f'"{tag}":{{"Address":"{instance.address}"'.encode() not in own
 
@@ -347,7 +358,7 @@ def _tagged(type: int, own: Own | None) -> bytes:
 
 
 def _without_datacenter(labels: Labels) -> tuple[Labels, bytes]:
-    """Returns a name without the labels that name the datacenter, and that; empty: there are none."""
+    """Splits a name into its other labels and its datacenter. The datacenter is empty if the name contains none."""
     if len(labels) >= 3 and labels[-1] == b"dc" and labels[-3] in _KINDS:
         return labels[:-2], labels[-2]
     if len(labels) >= 2 and labels[-1] not in _KINDS and labels[-2] in _KINDS:

@@ -21,14 +21,17 @@ _ABSENT = {
     "peername": "peers",
     "samenessgroup": "peers",
 }
-"""Fields of many objects. If they were ignored, two objects would become one."""
+"""Maps fields that any request may contain to the unsupported feature that they select.
+
+These fields are refused, because ignoring them would merge distinct objects, such as services in two namespaces.
+"""
 
 DocumentT = TypeVar("DocumentT")
 _Fold = Callable[[Any], Any]
 
 
 class Document(msgspec.Struct, kw_only=True):
-    """An object in a request. Its names match in any case, with or without underscores; null means the default.
+    """An object in a request. Field names match in any case, with or without underscores; null means the default.
 
     Unknown names are ignored, unless the class has `forbid_unknown_fields`, or they are in `_ABSENT`.
     """
@@ -68,7 +71,10 @@ def _folding(kind: type) -> _Fold:
 
 
 def _fold_of(kind: inspect.Type) -> _Fold:
-    """Returns a function that gives the objects in a value the names of a type, and leaves other mistakes in."""
+    """Returns a function that renames the fields in decoded JSON to the spelling that `kind` uses.
+
+    The function leaves values of the wrong type unchanged, for msgspec to report.
+    """
     if isinstance(kind, inspect.StructType):
         return _fold_of_struct(kind)
     if isinstance(kind, inspect.UnionType):

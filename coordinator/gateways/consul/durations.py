@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 SECOND = 1_000_000_000
-"""In nanoseconds, the unit of Consul's durations."""
+"""One second in nanoseconds, the unit of Consul's durations."""
 LENGTH_MAX = 64
 _LONGEST = (1 << 63) - 1
 _UNITS = {
@@ -34,7 +34,7 @@ class Duration(int):
 
 
 def parse_duration(text: str) -> Duration:
-    """Returns a duration. Raises ValueError with the words of Go's `time.ParseDuration`."""
+    """Parses a duration. Raises ValueError with the same messages as Go's `time.ParseDuration`."""
     invalid = ValueError(f'time: invalid duration "{text[:LENGTH_MAX]}"')
     rest = text[1:] if text.startswith(("+", "-")) else text
     if rest == "0":

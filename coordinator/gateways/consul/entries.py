@@ -1,4 +1,4 @@
-"""Keys below `consul_prefix` as the entries of Consul's key-value store."""
+"""Presents the keys below `consul_prefix` as the entries of Consul's key-value store."""
 
 from __future__ import annotations
 
@@ -20,9 +20,12 @@ from coordinator_common.sizes import size_text
 
 LIST_LENGTH_MAX = 100_000
 LIST_SIZE_BYTES_MAX = 128 * 1024 * 1024
-"""Of the entries in one reply."""
+"""The maximum total size of the entries in one reply."""
 ENTRY_OVERHEAD_BYTES = 256
-"""More than an entry takes beside its key and value: this much JSON is encoded in about the same time."""
+"""The size that `LongList` assumes for an entry in addition to its key and value.
+
+The real overhead is smaller, but encoding an entry takes about as long as this much JSON.
+"""
 
 
 class Entry(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only=True, gc=False):
@@ -70,7 +73,7 @@ class Entries:
 
 
 def checked_size(kvs: Sequence[KeyValue]) -> int:
-    """Returns about the size of keys in a reply. Raises ConsulError if they are too large for one."""
+    """Returns the estimated size of `kvs` in a reply. Raises ConsulError if they exceed the size limit."""
     size = sum([len(kv.key) + len(kv.value) for kv in kvs])
     if size > LIST_SIZE_BYTES_MAX:
         raise ConsulError(
@@ -87,7 +90,7 @@ def read(state: State, query: Range) -> RangeResult:
 
 
 def last_deletion(state: State, selector: Selector) -> int:
-    """Returns the revision at which the last of these keys was deleted; 0: none is in history."""
+    """Returns the revision of the last deletion of a key in `selector`, or 0 if history has no such deletion."""
     return max((kv.mod_revision for kv, _ in state.deletions(selector, 1)), default=0)
 
 

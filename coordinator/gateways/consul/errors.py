@@ -29,7 +29,7 @@ _STATUSES = {
     Status.RESOURCE_EXHAUSTED: 429,
     Status.UNIMPLEMENTED: 501,
 }
-"""All others are 500, the only status after which Consul's clients try again."""
+"""The HTTP status for each of our statuses. Any other becomes 500, the only status that Consul's clients retry."""
 _STATUS_OF_REASON = {"LIMIT_EXCEEDED": 413, "TOO_SLOW": 408, "NOT_SET_UP": 403}
 
 
@@ -63,7 +63,8 @@ def failure(error: RequestError, request: web.Request) -> web.Response:
     """Returns the response for an error."""
     found = translated(error)
     if isinstance(error, StaleRefusal) and NO_HOLD in request.headers:
-        # After 500 from all nodes, an agent would answer a revoked token from its memory.
+        # Tell the agent that the token was refused. If all nodes replied 500, the agent would serve cached answers to a
+        # revoked token.
         found = ConsulError(403, translated(error.refusal).message, found.headers)
     return web.Response(
         body=found.message.encode(errors="replace"),

@@ -26,7 +26,7 @@ from coordinator.state.view import with_prefix
 EVENTS = ROOT + b"events/"
 EVENTS_MAX = 256
 SIZE_BYTES_MAX = 512
-"""Of an event's name, payload and filters together. Both limits are Consul's."""
+"""The maximum total size of an event's name, payload and filters. This limit and EVENTS_MAX are the same in Consul."""
 REMOTE_EXECUTION = "_rexec"
 """The event of `consul exec`."""
 
@@ -56,7 +56,8 @@ async def fire(call: Call) -> web.Response:
     assert isinstance(outcome.result, PutResult)
     oldest = int(outcome.result.key.removeprefix(EVENTS)) - EVENTS_MAX + 1
     if oldest > 0:
-        # The event is fired, and must not be repeated. The next one removes these, too.
+        # Ignore a failure, because the event is already fired and the client must not retry it. Firing the next event
+        # deletes these old events too.
         with contextlib.suppress(RequestError):
             await call.propose(Write(DeleteRange(Selector(EVENTS, b"%s%010d" % (EVENTS, oldest)))))
     return reply(_document_of(event, outcome.revision))
@@ -64,7 +65,7 @@ async def fire(call: Call) -> web.Response:
 
 async def list_events(call: Call) -> web.Response:
     selector, name = with_prefix(EVENTS), call.text("name")
-    # An agent names its host, and the revision at its start.
+    # An agent sends the name of its host, and the cluster's revision when the agent started.
     host, after = call.text("host"), call.number("after") or 0
 
     def look() -> Answer:
@@ -86,7 +87,7 @@ async def list_events(call: Call) -> web.Response:
 
 
 def _reaches(event: Event, revision: int, host: str, there: Sequence[Instance]) -> bool:
-    """Returns whether an event was for a host, by those of its instances that it had then."""
+    """Returns whether an event's filters match a host, counting only instances registered before the event."""
     services = ((each.name, each.tags) for each in there if each.create_revision < revision)
     return selects((event.node_filter, event.service_filter, event.tag_filter), host, services)
 
@@ -94,7 +95,10 @@ def _reaches(event: Event, revision: int, host: str, there: Sequence[Instance]) 
 def selects(
     filters: tuple[str, str, str], host: str, services: Iterable[tuple[str, Sequence[str]]]
 ) -> bool:
-    """Returns whether the filters for node, service and tag select a host. `services`: its names, with their tags."""
+    """Returns whether the filters for node, service and tag select a host.
+
+    `services` contains the name and the tags of each service on the host.
+    """
     node, service, tag = filters
     named = (tags for name, tags in services if _matches(service, name))
     tagged = (not tag or any(_matches(tag, each) for each in tags) for tags in named)

@@ -10,7 +10,7 @@ from aiohttp import web
 from coordinator.gateways.consul.calls import reply
 
 Figure = tuple[str, Mapping[str, str], float]
-"""Name, labels and value."""
+"""The name, labels and value of a metric."""
 
 _PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
@@ -25,7 +25,7 @@ def metrics_reply(request: web.Request, figures: Iterable[Figure]) -> web.Respon
         return web.Response(
             body=text.encode(errors="replace"), headers={"Content-Type": _PROMETHEUS}
         )
-    # Consul's counters and samples are about its last ten seconds, and ours are totals.
+    # Report every metric as a gauge: Consul's counters and samples cover the last ten seconds, but ours are totals.
     gauges = [{"Name": name, "Value": value, "Labels": labels} for name, labels, value in figures]
     now = time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime())
     return reply({"Timestamp": now, "Gauges": gauges, "Points": [], "Counters": [], "Samples": []})

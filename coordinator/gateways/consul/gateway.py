@@ -41,7 +41,7 @@ from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"
 _PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap", PREFIX + CLUSTER)
-"""For callers without a token. One that they send is ignored: it may have expired, or be an agent's placeholder."""
+"""The paths that need no token. A token is ignored there, as it may have expired or be an agent's placeholder."""
 _UI = re.compile(r"/(ui(/.*)?)?")
 """The paths of Consul's dashboard."""
 
@@ -91,7 +91,7 @@ def setup(host: Host) -> None:
     router = Router(
         frame, routes, host.settings.address_for_clients(host.settings.address_for_peers)
     )
-    # Paths are matched here, as aiohttp decodes them first.
+    # `Router` matches the raw paths itself, because aiohttp's router would percent-decode them first.
     site.route("*", "*", router.answer, own_reads=True, public=_PUBLIC)
 
 
@@ -106,7 +106,7 @@ class Router:
     """Passes each request to its endpoint."""
 
     def __init__(self, frame: Frame, routes: Iterable[Route], dashboard: str) -> None:
-        """`dashboard`: the address at which this node serves its own."""
+        """`dashboard` is the address of this node's dashboard, to which Consul's UI paths redirect."""
         self._dashboard = dashboard
         self._frame = frame
         self._routes: dict[str, dict[str, Route]] = {}

@@ -11,7 +11,10 @@ from hcl.parser import HclParser
 from coordinator_common.configuration.text import InvalidDocument
 
 _BACKSLASH = "\0"
-"""Stands for two backslashes: the library leaves most escapes in, so that it could not be told from their beginning."""
+"""A placeholder for an escaped backslash while the text is parsed.
+
+The HCL library leaves most escapes unresolved, so a literal backslash would look like the start of an escape.
+"""
 _ESCAPE = re.compile(r"\\([abfnrtv]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})")
 _WORD = re.compile(r"[\w.-]+")
 _PLACE = re.compile(r"Line (\d+), column -?\d+(?:, index \d+)?: ([^;]*)")
@@ -45,7 +48,8 @@ class _Tokens:
     def token(self) -> Any:
         token = self._lexer.token()
         if token is not None and token.type == "COMMA" and self._open[-1:] != ["LEFTBRACKET"]:
-            # Outside of lists, a comma may follow any item. The library only takes it between two.
+            # Outside of lists, a comma may follow any item. Skip it, because the library only accepts a comma between
+            # two items.
             token = self._lexer.token()
         if token is None:
             return None
@@ -60,7 +64,7 @@ class _Tokens:
                 self._lexer.lex.lexpos = rest.end()
         elif token.type == "STRING":
             if self._text[self._lexer.lex.lexpos - 1] != '"':
-                # Text between two markers has no escapes, and keeps its last line break.
+                # A heredoc has no escapes, and keeps its last line break.
                 token.value = self._heredoc().replace(_BACKSLASH, "\\\\")
             else:
                 plain = _ESCAPE.sub(lambda e: e[0].encode().decode("unicode_escape"), token.value)
@@ -68,7 +72,7 @@ class _Tokens:
         return token
 
     def _heredoc(self) -> str:
-        """Returns the text between the last two markers. After `<<-`, it loses the indentation of the closing one."""
+        """Returns the heredoc that was just read. With `<<-`, each line loses the closing marker's indentation."""
         lex = self._lexer.lex
         lines = (
             self._text[lex.here_start : lex.lexpos].rpartition(lex.here_identifier)[0].split("\n")

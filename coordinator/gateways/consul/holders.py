@@ -16,25 +16,25 @@ from coordinator.state.consul.sessions import LOCK_DELAY_MS_MAX, record_in, reco
 from coordinator.thresholds import PROMISE_SHARE
 
 HOSTED = ("ends_with", "its host")
-"""In the metadata of a session: it depends on `serfHealth`, and its node had an agent when it began."""
+"""The metadata entry of a session that depends on `serfHealth`, and whose node had an agent when it was created."""
 KNOWN_S = 0.1
-"""The many requests that share an answer ask at the same moment, so a result is kept for so long."""
+"""How long the result of `stale_wait_s` is cached. The many requests that share an answer all need it at once."""
 
 
 class Holders:
     """The sessions that an answer shows."""
 
     def __init__(self, sessions: Iterable[int] | None, *, delayed: bool) -> None:
-        """`delayed`: their lock delays keep others out. That holds for the key of a lock, but not for a semaphore.
+        """`delayed` says whether the sessions' lock delays apply, as they do for a lock but not for a semaphore.
 
-        `sessions` None: too many to look at, so any of them may be about to end.
+        `sessions` is None if there are too many to examine. Any of them is then assumed to be about to end.
         """
         self._sessions = None if sessions is None else frozenset(sessions) - {0}
         self._delayed = delayed
         self._known_at, self._known_s = -math.inf, 0.0
 
     def stale_wait_s(self, system: UserNode) -> float:
-        """Returns the staleness up to which none of these sessions can have lost a lock to another session."""
+        """Returns for how long this member may be stale before another session could have taken one of the locks."""
         if self._sessions is None:
             return 0.0
         now = asyncio.get_running_loop().time()
@@ -56,7 +56,8 @@ class Holders:
             or {*record.node_checks} - {HOST_CHECK}
         )
         delay_s = min(record.lock_delay_ns / 1e9, LOCK_DELAY_MS_MAX / 1000)
-        # A shorter delay is over before any member is stale, so no holder can count on it.
+        # Ignore a lock delay within the staleness limit: it is over before a member notices that it is stale, so no
+        # holder can rely on it.
         if delay_s > system.freshness.limit_s and (self._delayed or not checked):
             return min(until_expiry_s, PROMISE_SHARE * delay_s)
         return 0.0 if checked else until_expiry_s

@@ -15,7 +15,7 @@ from coordinator.state.view import with_prefix
 
 
 async def describe(call: Call) -> web.Response:
-    """Tells whether the caller sees all keys with a `prefix` and all services, and how much fits."""
+    """Tells whether the caller sees all keys with a `prefix` and all services, and reports the size limits."""
     call.node.require_user()
     await call.read(catalog=True)
     keys = with_prefix(Entries(call).key_of(call.text("prefix").encode(errors="replace")))

@@ -89,11 +89,11 @@ class _Listing:
         names = [kv.key for kv in kvs]
         if separator:
             names = [*dict.fromkeys([child_of(key, prefix, separator) or key for key in names])]
-        # The root always exists.
+        # Listing the root returns an empty list instead of 404 if there are no keys.
         return self._answer(self._list_of(names) if names or not call.name else None, kvs, parts)
 
     def _names_of_many(self, parts: tuple[Selector, ...], separator: bytes) -> Answer:
-        """Lists one level without a look at every key below it, so the index is that of the cluster."""
+        """Lists one level without reading every key below it. The answer's index is the cluster's revision."""
         if not separator or parts != (self._selector,):
             raise _too_many()
         state = self._call.node.state
@@ -177,7 +177,8 @@ def _name(call: Call, *, prefix: bool = False) -> bytes:
         raise ConsulError(400, "Missing key name")
     if name.startswith(b"/") or b"//" in name:
         if call.request.method != "GET":
-            # Consul redirects these too, which clients follow with a GET: the write would be lost silently.
+            # Refuse the write. Consul redirects writes too, but clients follow the redirect with a GET, so the write
+            # would be lost silently.
             raise ConsulError(400, "Invalid key: it begins with a slash, or has two in a row")
         path = quote(re.sub(b"/+", b"/", b"/v1/kv/" + name))
         query = call.request.rel_url.raw_query_string
@@ -186,7 +187,7 @@ def _name(call: Call, *, prefix: bool = False) -> bytes:
 
 
 def _one_of(call: Call, *flags: str) -> str:
-    """Returns which of these parameters the request has; empty: none."""
+    """Returns the one parameter among `flags` that the request has, or an empty string if it has none."""
     given = [flag for flag in flags if call.has(flag)]
     if len(given) > 1:
         conflict = urlencode([(flag, call.text(flag)) for flag in sorted(given)], errors="replace")

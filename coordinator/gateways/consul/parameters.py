@@ -21,12 +21,15 @@ _PARAMETERS = {
     "connect": (("", *_FALSE), (501, "The service mesh (Connect) is not supported")),
     "expanded": (_FALSE, (501, "Tokens can't be expanded: read their policies and roles")),
 }
-"""The values that ask for nothing else than what is there, and the error for others."""
+"""For each parameter, the accepted values, which select the default behaviour, and the error for other values."""
 _HEADERS = {"X-Consul-Namespace": "ns", "X-Consul-Partition": "partition"}
 
 
 def refuse_foreign(request: web.Request) -> None:
-    """Raises ConsulError if the answer would be taken for that of another namespace, partition, peer or the like."""
+    """Raises ConsulError if the request selects a namespace, partition, peer or similar unsupported feature.
+
+    If the parameter were ignored, the client would mistake the answer for the data that it has selected.
+    """
     given = [(name, value) for name, value in request.query.items() if name in _PARAMETERS]
     for header, name in _HEADERS.items():
         given += [(name, value) for value in request.headers.getall(header, ())]

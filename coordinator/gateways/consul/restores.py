@@ -119,12 +119,15 @@ class Restores:
             if error.reason == TOO_MUCH_WORK:
                 raise ConsulError(413, f"The snapshot is too large: {_OTHER_WAY}") from None
             raise
-        # The client chooses how long this takes.
+        # Check the caller's token again: it may have been revoked during a slow upload.
         call.caller.check()
         return saved
 
     async def _restore_nodes(self, call: Call, saved: Saved, slicer: TimeSlicer) -> list[str]:
-        """Restores the nodes that are external, now or in the snapshot. Returns the instances that were refused."""
+        """Restores the nodes that come from `catalog/register`, either now or in the snapshot.
+
+        Returns the instances that were refused.
+        """
         catalog, refused = call.catalog, []
         await catalog.reach(call.node.state.revision, call.deadline)
         present = []
@@ -144,7 +147,7 @@ class Restores:
                 if not await self._restore_instance(call, wanted, now):
                     refused.append(f"{wanted.service}/{wanted.id}")
                 await slicer.step()
-            # The record goes last, as a repeated restore finds the node by it.
+            # Delete the node's record last, because a retry of the restore needs the record to find the node.
             for service, id in sorted(there, key=lambda pair: pair[0] == NODES):
                 keys = [Selector(key(service, id)) for key in (definition_key, state_key)]
                 keys.append(with_prefix(checks_prefix(service, id)))
@@ -154,7 +157,10 @@ class Restores:
     async def _restore_instance(
         self, call: Call, wanted: SavedInstance, now: Instance | None
     ) -> bool:
-        """Returns False if it needs an author who may not write it. In the name of root, it would count for more."""
+        """Restores an instance. Returns False if it must be written by its author, who no longer has the right.
+
+        Root can't write it instead, because the instance could then affect more services than it did before.
+        """
         state, user = call.node.state, call.node
         stored = {} if now is None else stored_keys(now, state.get)
         changed = {key: value for key, value in wanted.values.items() if stored.get(key) != value}
@@ -166,8 +172,9 @@ class Restores:
             if wanted.owned and not ownership.owns(user.rights, wanted.id):
                 user = call.node
             elif wanted.plain and user.rights.missing(Put(definition, b"")):
-                # The cluster's own writes leave a key with its last author, who did not write this.
-                # Both are proposed in one turn, so that they share an entry of the log, and the instance stays.
+                # Delete the definition and create it again. A plain write by the cluster would keep the key's current
+                # author, who did not write the restored value. Both writes are proposed in the same turn of the event
+                # loop, so that they share a log entry and the instance stays listed.
                 puts = (Put(key, value) for key, value in wanted.values.items())
                 again = Txn((unchanged(definition, 0),), (*deletes, *puts))
                 await asyncio.gather(

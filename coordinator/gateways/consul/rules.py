@@ -13,7 +13,7 @@ _UNNAMED = ("acl", "keyring", "mesh", "operator", "peering")
 
 
 class Rule(NamedTuple):
-    """Such as `key_prefix "app/" { policy = "read" }`. One such as `operator = "read"` has an empty name."""
+    """A rule, such as `key_prefix "app/" { policy = "read" }`. A rule like `operator = "read"` has an empty name."""
 
     resource: str
     name: str
@@ -21,12 +21,12 @@ class Rule(NamedTuple):
 
 
 class _Pairs(tuple[tuple[str, Any], ...]):
-    """An object of JSON, which may have a name twice."""
+    """A JSON object as a sequence of pairs, which preserves duplicate names."""
 
 
 def rules_of(text: str, ignored: Container[str] = ()) -> list[Rule]:
-    """Returns the rules of a policy in HCL or JSON, but for `ignored` resources. Raises RequestError."""
-    # A node reads policies in a worker process, and does not need the library itself.
+    """Returns the rules of a policy in HCL or JSON, except for `ignored` resources. Raises RequestError."""
+    # Import the HCL library here, so that only the worker process loads it, and not the node's main process.
     from coordinator.gateways.consul.hcl_text import read_hcl
 
     if not text.strip():

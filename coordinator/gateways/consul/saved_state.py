@@ -35,14 +35,17 @@ from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 
 FORMAT_VERSION = 1_000
-"""Consul knows only 0 and 1, so it refuses the archive before it tries to load a state that it can't read."""
+"""The `Version` in our archives.
+
+Consul knows only 0 and 1, so it refuses the archive before it tries to load a state that it can't read.
+"""
 PAGE_KEYS_MAX = 128
 PAGE_SIZE_BYTES = 128 * 1024
-"""A page has more only if that is one key."""
+"""The maximum size of a `Page`, unless the page consists of a single larger key."""
 
 
 class Page(msgspec.Struct, array_like=True):
-    """All keys that a range is to have, with their values and flags."""
+    """All keys that a range must contain after the restore, with their values and flags."""
 
     keys: Selector
     entries: dict[bytes, tuple[bytes, int]]
@@ -55,22 +58,22 @@ class SavedInstance(msgspec.Struct, array_like=True):
     id: str
     author: str
     values: dict[bytes, bytes]
-    """By key; see `stored_keys`."""
+    """The value of each of the instance's keys; see `stored_keys`."""
     owned: bool
-    """Whether it is a record that an owner wrote, which counts as one of root does."""
+    """Whether this is a node's record written by the node's owner. It has the same effect if root writes it."""
     plain: bool
-    """Whether it is a service that means the same without an author."""
+    """Whether this is a service whose effect does not depend on who its author is."""
 
 
 class Saved(msgspec.Struct, array_like=True):
-    """The parts are encoded, so that the event loop can take them one by one."""
+    """The data to restore. Its parts stay encoded, so that the event loop can decode them one at a time."""
 
     pages: list[bytes]
-    """Each a compressed `Page`."""
+    """The keys to restore. Each item is an encoded and compressed `Page`."""
     nodes: dict[str, list[bytes]]
     """For each node without an agent, a `SavedInstance` of its record and of each service."""
     external: list[str]
-    """The names of some of these; see `is_external`."""
+    """The names of the nodes that come from `catalog/register`; see `is_external`."""
 
 
 class _Meta(msgspec.Struct, rename="pascal"):
@@ -79,13 +82,13 @@ class _Meta(msgspec.Struct, rename="pascal"):
 
 
 def is_external(record: Instance) -> bool:
-    """Returns whether `catalog/register` has written the record of a node, and no agent stands for it."""
+    """Returns whether `catalog/register` has written the record of a node, and the node has no agent."""
     own = own_of(record)
     return own is not None and own.external and HOST_CHECK not in record.check_definitions
 
 
 def stored_keys(instance: Instance, get: Callable[[bytes], KeyValue | None]) -> dict[bytes, bytes]:
-    """Returns the definition and the state of an instance, and those results that were given to it for ever."""
+    """Returns the keys and values of an instance's definition, its state, and its non-expiring TTL check results."""
     service, id = instance.service, instance.id
     given = (name for name, check in instance.check_definitions.items() if check.get("kind") == TTL)
     keys = [definition_key(service, id), state_key(service, id)]
@@ -94,7 +97,7 @@ def stored_keys(instance: Instance, get: Callable[[bytes], KeyValue | None]) -> 
 
 
 def read_archive(archive: bytes, prefix: str, ranges: list[Selector]) -> Saved:
-    """Returns the keys in some ranges, and the nodes. `prefix`: `consul_prefix`. Raises RequestError."""
+    """Extracts the keys in `ranges` and the Consul nodes. `prefix` is our `consul_prefix`. Raises RequestError."""
     state = StateMachine()
     try:
         store = SnapshotStore(cast("Disk", _OneFile(_unpacked(archive, prefix))))
@@ -129,7 +132,7 @@ def _opened(tar: tarfile.TarFile, member: tarfile.TarInfo) -> IO[bytes] | None:
 
 
 class _OneFile:
-    """As much of a `Disk` as reading a snapshot takes."""
+    """An in-memory file with the methods of `Disk` that are needed to read a snapshot."""
 
     def __init__(self, content: bytes) -> None:
         self._content = content
@@ -148,7 +151,7 @@ def _keys_in(state: StateMachine, keys: Selector) -> Iterable[KeyValue]:
 
 
 def _pages(state: StateMachine, keys: Selector) -> Iterator[Page]:
-    """Yields pages that cover a range without a gap. The keys are as if all sessions had ended."""
+    """Yields pages that cover a range without a gap. Keys that would be deleted with their session are omitted."""
     low, size, entries = keys.key, 0, dict[bytes, tuple[bytes, int]]()
     for kv in _keys_in(state, keys):
         if kv.session and (

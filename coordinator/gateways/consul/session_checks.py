@@ -27,16 +27,19 @@ from coordinator.work.steps import TimeSlicer
 PERIOD_S = 0.25
 """How often the leader looks for changes of the catalog, while any session depends on a check."""
 SERVICES = "checks_of"
-"""In the metadata of a session: the services that had its checks when it began. Other teams may use the same ids."""
+"""The metadata key that lists the services to which a session's checks belonged when the session was created.
+
+The check ids alone are ambiguous, because other teams may use the same ids.
+"""
 
 
 def _checks(record: Record) -> list[str]:
-    # Without an agent, that check always passes; see `bind_host`.
+    # Leave out `serfHealth`. It always passes on a node without an agent, and `bind_host` handles the other nodes.
     return [check for check in (*record.node_checks, *record.service_checks) if check != NODE_ALIVE]
 
 
 def _by_check(instances: Iterable[Instance]) -> dict[str, tuple[str, str]]:
-    """Returns service and status of the checks of instances. Where they use the same id, the first one counts."""
+    """Returns the service and status of each check, by check id. If ids collide, the first instance wins."""
     found: dict[str, tuple[str, str]] = {}
     for instance in instances:
         for check in checks_of(instance, own_of(instance)):
@@ -45,7 +48,7 @@ def _by_check(instances: Iterable[Instance]) -> dict[str, tuple[str, str]]:
 
 
 def _fault(found: dict[str, tuple[str, str]], record: Record) -> str:
-    """Returns why a session can't exist; empty: it can."""
+    """Returns an error message if one of a session's checks is missing or critical, and otherwise an empty string."""
     for check in _checks(record):
         if check not in found:
             return f"Missing check '{check}' registration"
@@ -72,13 +75,13 @@ async def bind_checks(call: Call, system: User, record: Record) -> tuple[tuple[s
 
 
 async def bind_host(call: Call, system: User, record: Record) -> tuple[tuple[str, str], ...]:
-    """Like `bind_checks`, for the check of an agent. One that relays the request names its host."""
+    """Like `bind_checks`, but for `serfHealth`. An agent that relays the request sends its name in `?host`."""
     relayed = record.node.lower() == call.text("host").lower()
     if NODE_ALIVE not in record.node_checks or not (relayed or system.catalog.revision_of(NODES)):
         return ()
     await call.read(catalog=True)
     host = _host_of(system, record.node)
-    # Otherwise one team could end the sessions of another.
+    # Only trust a record that the host's owner wrote. Otherwise one team could end the sessions of another.
     if host is None or not is_owned(system.node.state, host):
         if relayed:
             raise ConsulError(500, f"Missing check '{NODE_ALIVE}' registration")
@@ -95,7 +98,7 @@ def _host_of(system: User, node: str) -> Instance | None:
 
 
 async def end_unhealthy(system: User) -> None:
-    """As leader, ends the sessions whose checks fail, for ever."""
+    """Runs forever on the leader, and ends the sessions whose checks fail."""
     dependent: dict[bytes, Record] = {}
     unchecked: set[bytes] = set()
     checked_at = hosts_checked_at = 0

@@ -9,12 +9,12 @@ import uuid
 from coordinator.gateways.consul.errors import ConsulError
 
 UNKNOWN = 1 << 63
-"""Stands for a text that names no session; no session of Consul's clients has this id."""
+"""The session id for a text that names no session. No real Consul session has this id."""
 UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
 def uuid_of(session: int) -> str:
-    """Returns the UUID of a session; empty for 0."""
+    """Returns the UUID of a session, or an empty string if `session` is 0."""
     if not session:
         return ""
     head = session.to_bytes(8)
@@ -22,7 +22,7 @@ def uuid_of(session: int) -> str:
 
 
 def session_in(text: str) -> int:
-    """Returns the session that a text names: 0 if it is empty, or UNKNOWN."""
+    """Returns the session id in a UUID. Returns 0 for an empty text, and UNKNOWN for an invalid UUID."""
     if not text:
         return 0
     session = uuid.UUID(text).int >> 64 if UUID.fullmatch(text) else 0
@@ -30,8 +30,8 @@ def session_in(text: str) -> int:
 
 
 def malformed(text: str) -> ConsulError | None:
-    """Returns Consul's error if a text is no UUID."""
-    # Consul only counts the characters, and does not miss the dashes.
+    """Returns Consul's error if a text is not a UUID, and otherwise None."""
+    # Consul checks the length but does not require the dashes, so 36 hex digits are accepted too.
     if UUID.fullmatch(text) or re.fullmatch("[0-9a-fA-F]{36}", text):
         return None
     why = "UUID must be 36 characters" if len(text) != 36 else "Invalid UUID"

@@ -40,11 +40,11 @@ TTL_FACTOR = 2
 """Consul ends a session after twice its TTL, which some clients count on."""
 LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
-"""A smaller lock delay is a number of seconds, not of nanoseconds."""
+"""A `LockDelay` below this number is read as seconds instead of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
 """The size that `LongList` assumes for each session: encoding a session takes about as long as this much JSON."""
 AT_ONCE_MAX = 1_000
-"""Sessions that a list looks at without a pause."""
+"""The maximum number of sessions that a listing filters without yielding to the event loop."""
 
 Found = tuple[int, KeyValue]
 """The id of a session, and its record."""
@@ -69,7 +69,7 @@ class Sessions:
     """Serves the endpoints."""
 
     def __init__(self, system: User) -> None:
-        """`system`: reads the records, to which users have no rights."""
+        """Reads the sessions' records as `system`, because ordinary users have no rights to those keys."""
         self._system = system
         self._node = system.node
         self.routes = (
@@ -122,7 +122,7 @@ class Sessions:
         raise ConsulError(404, f"Session id '{call.name}' not found")
 
     async def _stored(self, call: Call, id: int) -> KeyValue | None:
-        """Returns the record of a session, also of one that another member has just opened."""
+        """Returns the record of a session, even if the session was just created through another member."""
         if self._node.state.get(record_key(id)) is None:
             await call.node.read(local=False, min_revision=0, deadline=call.deadline)
         return self._node.state.get(record_key(id))
@@ -169,7 +169,7 @@ class Sessions:
         return await call.query(look)
 
     def _candidates(self, call: Call, selector: Selector) -> Sequence[KeyValue]:
-        """Returns the records of the caller's user if it has few sessions, or else all."""
+        """Returns the records of the caller's own sessions if they are few, and otherwise of all sessions."""
         state = self._node.state
         if not call.node.rights.root:
             most = min(read(state, Range(selector, count_only=True)).count, AT_ONCE_MAX)

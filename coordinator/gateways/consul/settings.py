@@ -18,30 +18,34 @@ class ConsulSettings(Section):
     """The settings of the Consul gateway."""
 
     consul_address: str = address(
-        "Where the node serves Consul's HTTP API; uses the same TLS settings and `insecure` rule as "
-        "`client_address`; empty: nowhere.",
+        "The address at which the node serves Consul's HTTP API. The TLS settings and `insecure` apply as they do to "
+        "`client_address`. If empty, the API is disabled.",
         local_port=6,
     )
     consul_prefix: str = text(
         "/consul/",
-        "The prefix of the keys that Consul's clients see as their key-value store. Use the same on all nodes.",
+        "The prefix of the keys that Consul's clients see as their key-value store. Use the same prefix on all "
+        "nodes.",
         metavar="PREFIX",
     )
     consul_datacenter: str = text(
-        "dc1", "The name of the cluster as Consul's datacenter.", metavar="NAME"
+        "dc1", "The datacenter name under which Consul's clients see the cluster.", metavar="NAME"
     )
     consul_proxies: tuple[str, ...] = networks(
-        "Proxies in front of `consul_address`. For their requests, the caller's address is taken from "
-        "`X-Forwarded-For`."
+        "The networks of trusted proxies in front of `consul_address`. For their requests, the caller's address is "
+        "taken from `X-Forwarded-For`."
     )
     consul_connections_max: int = limit(
         15_000,
-        "Connections of Consul's clients; further ones are refused. Four fifths may wait in blocking queries.",
+        "The maximum number of connections from Consul's clients; further connections are refused. Up to four fifths "
+        "of this number may wait in blocking queries.",
         descriptors=True,
     )
 
     consul_session_ttl_ms_min: int = timing(
-        10_000, "Shortest TTL of a session of Consul's clients, as Consul's `session_ttl_min`."
+        10_000,
+        "The shortest session TTL that Consul's clients may request. It corresponds to Consul's "
+        "`session_ttl_min`.",
     )
 
     def check(self, settings: Settings) -> None:

@@ -22,7 +22,7 @@ async def leader(call: Call) -> web.Response:
 
 
 def leader_of(call: Call) -> str:
-    """Returns the address of the leader; empty: there is none."""
+    """Returns the address of the leader, or an empty string if no leader is known."""
     return next((member.peer.address for member in call.node.members() if member.leader), "")
 
 
@@ -95,7 +95,7 @@ async def metrics(host: Host, call: Call) -> web.Response:
 
 
 async def usage(call: Call) -> web.Response:
-    """Counts what the caller may see."""
+    """Counts the services, instances and nodes that the caller may see."""
     call.node.require_user()
     index, catalog, slicer = await call.read(catalog=True), call.catalog, TimeSlicer(call.node.user)
     services, instances, nodes = 0, 0, {member.peer.name.lower() for member in call.node.members()}

@@ -28,7 +28,7 @@ from coordinator.state.results import EntriesResult, Failure, Problem, Result
 from coordinator.state.view import with_prefix
 
 OPERATIONS_MAX = 128
-"""Newer versions of Consul allow this many, older ones half."""
+"""The maximum number of operations in a transaction, as in newer Consul versions. Older versions allow 64."""
 
 _PUTS = {"set": Verb.SET, "cas": Verb.CAS, "lock": Verb.LOCK, "unlock": Verb.UNLOCK}
 _DELETES = ("delete", "delete-cas", "delete-tree")
@@ -130,7 +130,7 @@ async def _operations(call: Call) -> list[KeyOperation]:
 
 
 def _mistake(operation: KeyOperation) -> str:
-    """Returns what is wrong with an operation whatever the state; empty: nothing."""
+    """Returns the error message for an operation that is invalid in any state, or else an empty string."""
     verb = operation.verb
     if not operation.key and verb not in ("delete-tree", "get-tree"):
         return "Must provide key"

@@ -50,15 +50,15 @@ from coordinator.state.model import Permission
 from coordinator.state.results import Failure
 
 POLICY, ROLE, TOKEN = "consul-policy:", "consul-role:", sessions.TOKEN_USERS
-"""What the names of the accounts begin with."""
+"""The name prefixes of the accounts that store Consul's policies, roles and tokens."""
 MANAGEMENT = ("global-management", "00000000-0000-0000-0000-000000000001")
-"""Name and id of Consul's policy that allows everything. It is the role root."""
+"""The name and id of Consul's policy that allows everything. This policy maps to the cluster's role root."""
 COUNT_MAX = 1_000
-"""Of policies, and of roles."""
+"""The maximum number of policies. The same limit applies to roles, to auth methods and to binding rules."""
 LINKS_MAX = 16
-"""Policies and identities of one token or role."""
+"""The maximum number of policies and identities of one token or role."""
 ATTEMPTS_MAX = 3
-"""How often a request tries to use an account that is deleted meanwhile; see `sweeping.py`."""
+"""The maximum number of attempts if an account is deleted while a request starts to use it; see `sweeping.py`."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
@@ -92,7 +92,7 @@ class TemplatedPolicy(Document):
 
 
 class Holder(Document):
-    """What tokens and roles have in common."""
+    """The fields that tokens and roles have in common."""
 
     description: str = ""
     policies: tuple[Link, ...] = ()
@@ -101,7 +101,7 @@ class Holder(Document):
     templated_policies: tuple[TemplatedPolicy, ...] = ()
 
     def identities(self, datacenter: str) -> set[Identity]:
-        """Returns its identities and templated policies. Raises ConsulError."""
+        """Returns the identities and templated policies of this token or role. Raises ConsulError."""
         services, templates = self.service_identities, self.templated_policies
         found = [
             *((Identity(SERVICE, each.service_name), each.datacenters) for each in services),
@@ -133,7 +133,7 @@ def link_to(account: str) -> dict[str, object]:
 
 
 def policies_in(accounts: Accounts) -> list[str]:
-    """Returns the roles that are policies."""
+    """Returns the names of the cluster's roles that represent Consul policies."""
     return [ROOT, *roles_beginning(accounts, POLICY)]
 
 
@@ -143,7 +143,7 @@ def roles_beginning(accounts: Accounts, start: str) -> list[str]:
 
 
 def roles_in(accounts: Accounts) -> list[str]:
-    """Returns the users that are Consul's roles."""
+    """Returns the names of the cluster's users that represent Consul roles."""
     return _beginning(ROLE, (user.name for user in accounts.users(ROLE)))
 
 
@@ -152,14 +152,14 @@ def _beginning(start: str, names: Iterable[str]) -> list[str]:
 
 
 def links_of(call: Call, name: str) -> dict[str, list[dict[str, object]]]:
-    """Returns the fields for the policies and identities of a user."""
+    """Returns the reply fields that list the policies and identities of a user."""
     roles = user.roles if (user := call.node.state.accounts.user(name)) else ()
     policies = [link_to(role) for role in roles if role == ROOT or role.startswith(POLICY)]
     return {"Policies": policies} | identities_of(roles, call.settings.consul_datacenter)
 
 
 def find(candidates: Iterable[str], link: Link) -> str | None:
-    """Returns the account with the id of a link, or without one with its name."""
+    """Returns the account that a link refers to: by id if the link has an id, and otherwise by name."""
     place, wanted = (1, link.id.lower()) if link.id else (0, link.name)
     return next((each for each in candidates if _name_and_id(each)[place] == wanted), None)
 
@@ -181,7 +181,7 @@ def linked_policies(
 
 
 def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Sequence[Permission]]:
-    """Returns the permissions of each of those roles that are policies or identities."""
+    """Returns the permissions of each role in `roles` that represents a policy or an identity."""
     found = (accounts.role(name) for name in roles if name.startswith((POLICY, IDENTITY)))
     return [role.permissions for role in found if role is not None]
 
@@ -189,13 +189,13 @@ def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Sequence[Pe
 def combined_in(
     accounts: Accounts, roles: Collection[str], consul_prefix: str
 ) -> list[Sequence[Permission]]:
-    """Like `permissions_in`, with `global-management`, which Consul lets other policies narrow."""
+    """Like `permissions_in`, but includes `global-management`, because in Consul other policies can restrict it."""
     management = [of_management(consul_prefix)] if ROOT in roles else []
     return [*permissions_in(accounts, roles), *management]
 
 
 async def begin(call: Call) -> Accounts:
-    """Returns the current accounts, to root. Raises RequestError."""
+    """Checks that the caller has the role root, and returns the current accounts. Raises RequestError."""
     call.node.require_root()
     await call.read()
     return call.node.state.accounts
@@ -208,7 +208,7 @@ async def change(node: UserNode, *changes: AccountChange) -> None:
 
 
 async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
-    """Like `change`, for deletions and new roles, which another request may have made already."""
+    """Like `change`, but ignores the error if another request has already made the same deletion or added the role."""
     for each in changes:
         try:
             await change(node, each)
@@ -218,7 +218,7 @@ async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
 
 
 async def delete_texts(node: UserNode, account: str) -> None:
-    """Deletes the key of an account. Raises RequestError."""
+    """Deletes the key that stores an account's texts. Raises RequestError."""
     op = DeleteRange(Selector(TEXTS + account.encode()))
     outcome = await node.propose(Write(op), node.timing.deadline())
     if isinstance(outcome.result, Failure):
@@ -226,7 +226,7 @@ async def delete_texts(node: UserNode, account: str) -> None:
 
 
 async def _provide(node: UserNode, name: str) -> None:
-    """Lets the role of an identity exist, with all its permissions."""
+    """Ensures that the role of an identity exists and has all its permissions."""
     role, wanted = node.state.accounts.role(name), Identity.of(name).permissions()
     if role is None:
         await change_if_needed(node, AddRole(name))
@@ -237,7 +237,7 @@ async def _provide(node: UserNode, name: str) -> None:
 async def give_policies(
     node: UserNode, name: str, roles: Collection[str], note: tuple[bytes, bytes] | None = None
 ) -> None:
-    """Lets a user exist with exactly these roles, even if the sweep deletes the role of an identity meanwhile.
+    """Ensures that a user exists with exactly `roles`, even if the sweep deletes an identity's role meanwhile.
 
     `SetRoles` describes `note`. Raises RequestError.
     """
@@ -275,7 +275,10 @@ async def wait_for_sweep(node: UserNode) -> None:
 
 @contextlib.contextmanager
 def in_steps() -> Iterator[None]:
-    """For several proposals: an agent must not repeat the request at another node if a later one fails."""
+    """Wraps a change that takes several proposals, and reports a server error as "may have been applied in part".
+
+    This keeps an agent from retrying the request at another node after the first proposals have succeeded.
+    """
     try:
         yield
     except RequestError as error:

@@ -37,11 +37,12 @@ def _has(node: UserNode, key: bytes, access: Access) -> bool:
 
 
 async def serve(route: Route, call: Call) -> web.StreamResponse:
-    """Calls an endpoint, with the role root if the caller's rules stand for it there. Raises RequestError."""
+    """Calls an endpoint, as root if the caller's `acl` or `operator` rule covers it. Raises RequestError."""
     node, needed = call.node, _needed_for(route)
     if needed is None or node.rights.root or not _has(node, *needed):
         return await route.handler(call)
-    # No later step checks the caller. It chooses when its body arrives, and this member may lag.
+    # The endpoint runs as root, so this is the last check of the caller. Check only after receiving the body and
+    # catching up: the caller can delay its body, and this member may have missed a revocation.
     await call.body()
     await node.read(local=False, min_revision=0, deadline=call.deadline)
     call.caller.check()
@@ -49,7 +50,7 @@ async def serve(route: Route, call: Call) -> web.StreamResponse:
         raise node.refusal(None)
     call.node = node.as_root()
     response = await route.handler(call)
-    # A query may have waited for long.
+    # Check again, because the right may have been revoked while a blocking query waited.
     if needed[1] is Access.READ and not _has(node, *needed):
         raise node.refusal(None)
     return response

@@ -15,12 +15,18 @@ from coordinator.state.accounts import Accounts
 from coordinator.state.model import Access, ApiToken
 
 SECRET = "anonymous"
-"""As clients know it. Agents send it, so that their callers don't act as the user in their certificate."""
+"""The anonymous token's secret as clients see it.
+
+Agents send it for callers without a token, so that these callers don't act as the user in the agent's certificate.
+"""
 TOKEN = ApiToken("00000000-0000-0000-0000-000000000002", tokens.ANONYMOUS_HASH, "Anonymous Token")
 
 
 def token_for(accounts: Accounts, request: web.Request, sent: str) -> str:
-    """Returns the token of a request that has sent one or none; empty: it has none of Consul's."""
+    """Returns the secret with which to authenticate a request, or an empty string if no Consul token applies.
+
+    `sent` is the token in the request, and may be empty.
+    """
     if sent not in ("", SECRET) or accounts.token_with(TOKEN.hash) is None:
         return sent
     if not sent:
@@ -31,12 +37,15 @@ def token_for(accounts: Accounts, request: web.Request, sent: str) -> str:
 
 
 def secret_of(call: Call) -> str:
-    """Returns the caller's token as it may be shown."""
+    """Returns the caller's secret for use in a reply. The anonymous token's internal secret is replaced by SECRET."""
     secret = call.caller.metadata.get("token", "")
     return SECRET if secret == tokens.ANONYMOUS_SECRET else secret
 
 
 def refuse_reader(call: Call) -> None:
-    """For what every other token may write. Raises RequestError for the anonymous one, unless it may write a key."""
+    """Raises RequestError if the caller uses the anonymous token, and that token may not write any key.
+
+    This guards writes that every other token may make, such as creating a session.
+    """
     if secret_of(call) == SECRET and not call.node.rights.ranges(Access.WRITE):
         raise call.node.refusal(None)

@@ -1,4 +1,4 @@
-"""Checks a JWT by the configuration of an auth method, and extracts its claims. These are jobs for a worker process."""
+"""Verifies a JWT against an auth method's configuration, and extracts its claims. Runs in a worker process."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ ALGORITHMS = (
     *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
     "EdDSA",
 )
-"""Only those with public keys: with HS256, anybody who knows the key could sign."""
+"""The accepted signature algorithms. All use public keys: with HS256, anybody who knows the key could sign."""
 KEYS_MAX = 16
 RSA_BITS_MIN = 2048
 
 
 class Trust(msgspec.Struct):
-    """Which JWTs are accepted, and what is taken from them."""
+    """The settings that decide which JWTs are accepted, and which claims are extracted from them."""
 
     keys: tuple[str, ...]
     algorithms: tuple[str, ...]
@@ -29,11 +29,11 @@ class Trust(msgspec.Struct):
     leeway_s: float
     values: dict[str, str]
     lists: dict[str, str]
-    """For both: the names in `Claims`, by the name of the claim or a JSON pointer."""
+    """`values` and `lists` map a claim's name or JSON pointer to the name that the claim gets in `Claims`."""
 
 
 class Claims(msgspec.Struct):
-    """What selectors and the names in binding rules refer to."""
+    """The extracted claims of a JWT, which binding rules can use in their selectors and bind names."""
 
     value: dict[str, str]
     list: dict[str, tuple[str, ...]]
@@ -73,7 +73,7 @@ def _public_key(pem: str) -> Any:
 
 
 def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
-    """Returns the subject and the claims of a JWT. Raises RequestError unless it is valid at a time."""
+    """Returns the subject and the claims of a JWT. Raises RequestError unless the JWT is valid at the time `now_s`."""
     import jwt
 
     for key in map(_public_key, trust.keys):
@@ -83,9 +83,9 @@ def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
                 key,
                 algorithms=[each for each in trust.algorithms or ALGORITHMS if each in ALGORITHMS],
                 issuer=trust.issuer or None,
-                # Without any, a JWT that names an audience is refused.
+                # If no audience is configured, a JWT that names an audience is refused.
                 audience=trust.audiences or None,
-                # The library would check the times by this machine's clock.
+                # `_check_times` checks the times against `now_s`; PyJWT would use this machine's clock.
                 options={
                     "require": ["exp"],
                     "verify_exp": False,
@@ -95,7 +95,7 @@ def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
             )
             _check_times(found, now_s, trust.leeway_s)
         except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError):
-            # It may be signed with the next key, which may be of another type.
+            # Try the next key. These errors also occur if this key's type doesn't fit the algorithm.
             continue
         except (jwt.PyJWTError, ValueError, OverflowError, RecursionError) as error:
             raise refused(f"the JWT is not valid: {str(error)[:200]}") from None

@@ -61,13 +61,14 @@ class Logins:
         details, user, result = dict[str, str](), "", "CANCELLED"
         try:
             await self._catch_up(call)
-            # Any other name may be the bearer token in the wrong place.
+            # Put the name into the audit log only if the method exists. An unknown name may be a bearer token that was
+            # sent in the wrong field.
             if self._system.state.accounts.role(methods.METHOD + login.auth_method):
                 details["method"] = short(login.auth_method)
             check = partial(self._check, login)
             method, subject, claims = await self._host.logins.in_turn(login.auth_method, check)
             details["subject"] = short(subject)
-            # Otherwise, callers who hang up could leave users without a token, which nothing removes.
+            # Shield the creation, so that a caller who disconnects can't leave behind a user without a token.
             found, secret = await asyncio.shield(self._issue(login, method, claims))
             details["token"], user, result = found[1].id[:8], found[0], OK
             return reply(tokens.document_of(call, found) | {"SecretID": secret})
@@ -80,7 +81,10 @@ class Logins:
             self._host.audit.record(event)
 
     async def _catch_up(self, call: Call) -> None:
-        """Unlike `Call.read`, it does not let the caller choose old methods and rules."""
+        """Waits until this member is up to date.
+
+        Unlike `Call.read`, this ignores `?stale`, so a caller can't log in under outdated auth methods or rules.
+        """
         await call.node.read(local=False, min_revision=0, deadline=call.deadline)
 
     async def _check(self, login: Login) -> tuple[methods.Method, str, Claims]:
@@ -88,7 +92,8 @@ class Logins:
             raise refused("there is no such auth method")
         job = verified, login.bearer_token, method.trust(), self._system.clock.now_s()
         try:
-            # Other logins wait for this one, and the workers may be busy for much longer.
+            # Limit the wait for a worker too: the workers may be busy for a long time, and other logins are queued
+            # behind this login.
             async with asyncio.timeout(methods.CHECKING_S_MAX):
                 found = await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
         except TimeoutError:
@@ -96,7 +101,10 @@ class Logins:
         return method, *found
 
     async def _bound(self, method: str, claims: Claims) -> tuple[tokens.NewToken, set[Identity]]:
-        """Returns what the rules of a method give. Policies and roles that don't exist are left out."""
+        """Returns the policies, roles and identities that a method's binding rules grant for `claims`.
+
+        Policies and roles that don't exist are left out.
+        """
         identities, slicer = set[Identity](), TimeSlicer("")
         names = {methods.POLICY_TYPE: set[str](), methods.ROLE_TYPE: set[str]()}
         for account in methods.rules_of(self._system, method):
@@ -139,7 +147,7 @@ class Logins:
         expires_ms = tokens.after(method.max_token_ttl, system.clock.now_ms())
         found, secret = await tokens.add(system, id, user, roles, wanted, expires_ms)
         if methods.method_named(system, method.name) != method:
-            # Whoever deletes the method may have looked for its tokens already.
+            # Remove the new token here, because a concurrent deletion of the method may have missed it.
             await tokens.remove(system, found)
             raise refused("the auth method has just changed")
         return found, secret

@@ -29,7 +29,7 @@ from coordinator.work.steps import TimeSlicer
 from coordinator.work.workers import Workers
 
 METHOD, RULE = "consul-auth-method:", "consul-binding-rule:"
-"""What the names of the roles begin with. That of a rule goes on with `<method>:<id>`."""
+"""The name prefixes of the roles that seal auth methods and binding rules. RULE is followed by `<method>:<id>`."""
 METHOD_SIZE_BYTES_MAX = 32 * 1024
 RULE_SIZE_BYTES_MAX = 4 * 1024
 CHECKING_S_MAX = 5.0
@@ -40,7 +40,7 @@ _VARIABLE = re.compile(r"\$\{\s*value\.([^\s{}$]+)\s*\}")
 
 
 class _Config(Document, forbid_unknown_fields=True):
-    """A misspelt restriction must not be ignored."""
+    """The `Config` of an auth method. Unknown fields are refused, so that a misspelt restriction is not ignored."""
 
     jwt_validation_pub_keys: tuple[str, ...] = ()
     jwt_supported_algs: tuple[str, ...] = ()
@@ -51,7 +51,7 @@ class _Config(Document, forbid_unknown_fields=True):
     clock_skew_leeway: Duration = Duration(0)
     expiration_leeway: Duration = Duration(0)
     not_before_leeway: Duration = Duration(0)
-    """Consul uses both to guess times that a JWT lacks."""
+    """This field and `expiration_leeway` have no effect here. Consul uses them to guess times that a JWT lacks."""
     jwks_url: str = ""
     jwks_ca_cert: str = ""
     oidc_discovery_url: str = ""
@@ -68,7 +68,7 @@ class Method(Document, rename="pascal"):
     config: dict[str, Any] = msgspec.field(default_factory=dict)
 
     def trust(self) -> Trust:
-        """Raises ConsulError."""
+        """Returns this method's settings for verifying JWTs. Raises ConsulError."""
         if self.type != "jwt":
             raise ConsulError(501, "Only auth methods of the type jwt are supported")
         try:
@@ -102,7 +102,7 @@ class BindingRule(Document, rename="pascal"):
     bind_vars: BindVariables | None = None
 
     def bound(self, values: dict[str, str]) -> Identity | str:
-        """Returns an identity, or the name of a policy or a role. Raises RequestError."""
+        """Returns what the rule grants: an identity, or the name of a policy or a role. Raises RequestError."""
 
         def value_of(found: re.Match[str]) -> str:
             if not (value := values.get(found[1], "")) or not NAME.fullmatch(value):
@@ -140,7 +140,7 @@ def method_named(node: UserNode, name: str) -> Method | None:
 
 
 def rules_of(node: UserNode, method: str = "") -> list[str]:
-    """Returns the accounts of the binding rules of an auth method, or of all."""
+    """Returns the accounts of the binding rules of an auth method, or of all methods if `method` is empty."""
     return mapped.roles_beginning(node.state.accounts, f"{RULE}{method}:" if method else RULE)
 
 
@@ -218,11 +218,13 @@ async def list_methods(call: Call) -> web.Response:
 
 async def delete_method(call: Call) -> web.Response:
     await mapped.begin(call)
-    call.node.require_root()  # This member may have been behind.
+    call.node.require_root()  # Check again, because this member may have been behind at the first check.
     if NAME.fullmatch(call.name):
-        node = call.node.as_root()  # The caller may have one of the tokens.
-        # In this order, no rule is left for a later method with this name, and no login adds a token.
-        # The method outlasts its tokens, so that a deletion that ends halfway does not look finished.
+        node = (
+            call.node.as_root()
+        )  # Continue as root, because the caller's own token may be deleted here.
+        # Delete the binding rules first, so that no login can add a token, and a later method with this name inherits
+        # no rules. Delete the method after its tokens, so that an interrupted deletion does not look finished.
         with mapped.in_steps():
             for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
                 for account in accounts:
@@ -235,7 +237,7 @@ async def delete_method(call: Call) -> web.Response:
 
 
 async def _rule_for_path(call: Call) -> str:
-    """Returns the account of the rule with the id in the path; empty: there is none."""
+    """Returns the account of the rule with the id in the path, or an empty string if there is no such rule."""
     await mapped.begin(call)
     id = call.name.lower()
     return next((each for each in rules_of(call.node) if each.rpartition(":")[2] == id), "")

@@ -26,50 +26,57 @@ from coordinator_common import service_rules as services
 
 RULES_MAX = 256
 AGENTS = b"/system/agents/"
-"""Followed by the portable name of a host, the key whose permissions are those to its agent. It is never stored."""
+"""The prefix of the keys that stand for agents. It is followed by the portable name of the agent's host.
+
+A permission for such a key is a permission for that agent. The key itself is never stored.
+"""
 ACL, OPERATOR = ROOT + b"rights/acl", ROOT + b"rights/operator"
-"""The same for the rules `acl` and `operator`; see `administration.py`."""
+"""The keys whose permissions stand for the rules `acl` and `operator`; see `administration.py`."""
 
 _DENY = Access(0)
 _ACCESS = {"deny": _DENY, "read": Access.READ, "list": Access.READ, "write": Access.READ_WRITE}
 _OF_EVERY_USER = ("session", "node", "agent", "operator")
-"""Every token may read these, in part at least."""
+"""The resources that every token may read, at least in part."""
 _WITHOUT_FUNCTION = ("keyring", "mesh", "peering")
 _ENTERPRISE = ("namespace", "namespace_prefix", "partition", "partition_prefix")
 """Blocks that Consul's free edition ignores."""
 _FOLDERS = {"event_prefix": ROOT + b"events/", "query_prefix": ROOT + b"queries/"}
-"""As in `events.py` and `prepared_queries.py`, which a worker process should not have to import."""
+"""The key prefixes of `events.py` and `prepared_queries.py`, repeated so that a worker need not import them."""
 _NODES = with_prefix(f"{services.ROOT}{services.NODES}/".encode())
 _SERVICE_PREFIX = re.compile(r"[A-Za-z0-9_.-]{0,63}")
 _NODE_PREFIX = re.compile(r"[A-Za-z0-9._-]{0,100}")
 _MARKS = ROOT + b"rules/"
-"""Followed by an access and a key: a permission there stands for a rule that denies, or from which a part was cut."""
+"""The prefix of marker permissions, which record the original range of a rule for `require_additive`.
+
+The prefix is followed by the rule's access level and a key. A rule gets a marker if it denies access, or if a narrower
+rule was cut out of it.
+"""
 _END = b"\xff"
-"""No rule has a key from this one on, as names are UTF-8."""
+"""An upper bound for the keys of all rules. Their names are UTF-8, which never contains this byte."""
 
 _Range = tuple[bytes, bytes]
 
 
 class _Reach(NamedTuple):
-    """A rule in terms of keys."""
+    """A Consul rule, translated to ranges of keys."""
 
     kind: str
     access: Access
     extent: _Range
-    """A rule of the same kind is narrower if its extent is within this one."""
+    """The rule's main range. Another rule of the same kind is narrower if its extent lies within this range."""
     granted: list[tuple[Selector, Access]]
     concerned: list[_Range]
-    """What it would grant with the policy `write`."""
+    """The ranges that the rule would grant with the policy `write`."""
 
     def takes_from(self, other: _Reach) -> Access:
-        """Returns the access that this rule overrides in another."""
+        """Returns the access that this rule takes away from the wider rule `other`."""
         (low, high), (start, end) = self.extent, other.extent
         narrower = start <= low and high <= end and (self.extent != other.extent or not self.access)
         return other.access & ~self.access if narrower and self.kind == other.kind else _DENY
 
 
 def permissions_of(text: str, consul_prefix: str) -> list[Permission]:
-    """Returns the permissions for the rules of a policy. A job for a worker process. Raises RequestError."""
+    """Returns the permissions for the rules of a policy. Runs in a worker process. Raises RequestError."""
     return granted_by(rules_of(text, ignored=_ENTERPRISE), consul_prefix)
 
 
@@ -108,13 +115,13 @@ def _reach(rule: Rule, consul_prefix: str) -> _Reach | None:
 
 
 def _grants(rule: Rule, access: Access, consul_prefix: str) -> Iterator[tuple[Selector, Access]]:
-    """The first one is the rule's extent."""
+    """Yields the keys that a rule grants, each with its access. The first item is the rule's `_Reach.extent`."""
     resource, name, _ = rule
     kind = resource.removesuffix("_prefix")
     select = Selector if kind == resource else with_prefix
     writes = access is Access.READ_WRITE
     if resource in ("service", "event", "query") and not name:
-        return  # As in Consul, where nothing has this name.
+        return  # As in Consul, the rule grants nothing, because no such resource has an empty name.
     if kind == "key":
         yield select((consul_prefix + name).encode()), access
     elif resource == "service" and services.portable_service(name) != services.NODES:
@@ -145,7 +152,8 @@ def _of_host(rule: Rule, access: Access) -> Iterator[tuple[Selector, Access]]:
     if resource.startswith("agent"):
         yield select(AGENTS + id.encode()), access
         return
-    # Whoever sees an instance sees its node. A permission to read only lets `require_additive` find the rule.
+    # A user who may see an instance also sees its node, so reading a node needs no permission. The read permission is
+    # only stored so that `require_additive` can find the rule.
     yield select((services.MACHINES + id).encode()), access
     if access is Access.READ or not (name or prefix):
         return
@@ -171,7 +179,10 @@ def _of_purpose(purpose: purposes.Purpose, name: str) -> Iterator[tuple[Selector
 
 
 def _without_nodes(every: Selector) -> list[Selector]:
-    """Who may write all services and the records of nodes would own every machine."""
+    """Removes the records of nodes from a range of services.
+
+    A user who could write both all services and those records would own every machine.
+    """
     if not _NODES.key.startswith(every.key):
         return [every]
     assert _NODES.end is not None
@@ -187,7 +198,10 @@ def _range(keys: Selector) -> _Range:
 
 
 def _remaining(reach: _Reach, others: Iterable[_Reach]) -> Iterator[tuple[Selector, Access]]:
-    """Yields what a rule grants outside of narrower rules that allow less. These grant their own part."""
+    """Yields a rule's grants, minus the ranges of narrower rules that allow less.
+
+    Each narrower rule yields the grants for its own range.
+    """
     narrower = [(other, taken) for other in others if (taken := other.takes_from(reach))]
     if narrower or not reach.access:
         mark = _MARKS + b"%d" % reach.access
@@ -204,7 +218,7 @@ def _remaining(reach: _Reach, others: Iterable[_Reach]) -> Iterator[tuple[Select
 
 
 def require_additive(policies: Iterable[Iterable[Permission]]) -> None:
-    """Raises RequestError if one of the policies of a token allows less of a part of what another allows."""
+    """Raises RequestError if one of a token's policies restricts keys for which another policy allows more."""
     every = [*map(_Ranges, policies)]
     for one in every:
         if not (limits := one.limits()):
@@ -243,7 +257,8 @@ class _Ranges:
 
     def limits(self) -> list[tuple[_Range, Access]]:
         """Returns the ranges of the rules that don't allow writing."""
-        # A rule to write a service has a permission to only read its settings.
+        # A `write` rule for a service includes a read-only permission for the service's settings. That permission is
+        # not a restriction, so skip it.
         starts = {low.removesuffix(b"instances/") for low, _ in self.writes if _is_instances(low)}
         reads = (keys for keys in self.reads - self.writes if keys[0] not in starts)
         return [(keys, Access.READ) for keys in reads] + [(keys, _DENY) for keys in self.denied]
@@ -254,14 +269,14 @@ def _is_instances(key: bytes) -> bool:
 
 
 class _Cover:
-    """Some ranges."""
+    """A set of key ranges, sorted for fast overlap tests."""
 
     def __init__(self, ranges: Iterable[_Range]) -> None:
         self._ranges = sorted(ranges)
         self._reach = list(accumulate((high for _, high in self._ranges), max))
 
     def overlaps_edge(self, keys: _Range) -> bool:
-        """Returns whether one of them has keys on both sides of an end of a range."""
+        """Returns whether any range in the set extends across the start or the end of `keys`."""
         places = ((bisect_left(self._ranges, (edge, b"")), edge) for edge in keys)
         return any(before and self._reach[before - 1] > edge for before, edge in places)
 

@@ -32,13 +32,16 @@ from coordinator.work.workers import Workers
 RULES_SIZE_BYTES_MAX = 64 * 1024
 READING_S_MAX = 5.0
 DOCUMENT_SIZE_BYTES = 16 * 1024
-"""This much JSON is encoded in about the same time as a policy or a role."""
+"""The size that `LongList` assumes for a policy or role: encoding one takes about as long as this much JSON."""
 CHANGED = "These permissions were changed in another way: see `coordctl role get`"
-"""In place of the rules. It is no HCL, so that a client can't write it back."""
+"""The text shown instead of a policy's rules if they no longer match its permissions.
+
+The text is not valid HCL, so a client can't write it back.
+"""
 
 
 class Texts(msgspec.Struct):
-    """What accounts have no field for. No right depends on it."""
+    """The texts of a policy or role, for which accounts have no field. No right depends on these texts."""
 
     description: str = ""
     rules: str = ""
@@ -93,7 +96,7 @@ class Policies:
     async def get(self, call: Call) -> web.Response:
         accounts = await mapped.begin(call)
         name = _named(call, mapped.policies_in(accounts))
-        # The policy may change while its rules are translated.
+        # Read everything now, because the policy may change while its rules are translated.
         document, rules, index = _policy(call, name), _texts(call, name).rules, accounts.revision
         stored = {each for role in mapped.permissions_in(accounts, [name]) for each in role}
         try:
@@ -102,7 +105,8 @@ class Policies:
             if error.status is Status.UNAVAILABLE:
                 raise
             stated = None
-        # Others than root may be able to write the key, and clients write back what they have read.
+        # Show the rules only if they match the stored permissions. A user other than root may have changed their text,
+        # and an administrator's client would activate that text by writing it back.
         true = stated is not None and stored in (stated, _as_before_agents(stated))
         document["Rules"] = rules if true else CHANGED
         return await call.respond(Answer(document, index=index))
@@ -125,12 +129,12 @@ class Policies:
 
 
 def _as_before_agents(permissions: set[Permission]) -> set[Permission]:
-    """Earlier releases have stored nothing for a rule to read an agent."""
+    """Returns the permissions as earlier releases stored them, which is without read permissions for agents."""
     return {p for p in permissions if p.access is not Access.READ or not p.key.startswith(AGENTS)}
 
 
 async def _require_additive_for_all(call: Call, name: str, new: Sequence[Permission]) -> None:
-    """Checks the new permissions of a policy with the other policies of each token and role."""
+    """Checks the new permissions of a policy against the other policies of each token and role that uses it."""
     accounts, slicer = call.node.state.accounts, TimeSlicer(call.node.user)
     for roles in {user.roles for user in accounts.users() if name in user.roles}:
         await slicer.step()
@@ -206,7 +210,10 @@ def _named(call: Call, known: Sequence[str]) -> str:
 
 
 def _to_delete(call: Call, known: Sequence[str]) -> str | None:
-    """Returns the account with the id in the path. Raises ConsulError for a name, as that account would stay."""
+    """Returns the account with the id in the path.
+
+    Raises ConsulError if the path has a name instead, because the request would otherwise succeed but delete nothing.
+    """
     found = mapped.find(known, Link(id=call.name))
     if found is None and mapped.find(known, Link(name=call.name.removeprefix("name/"))):
         raise ConsulError(400, "This is the Name of a policy or role: give its ID")

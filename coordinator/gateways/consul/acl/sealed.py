@@ -20,20 +20,20 @@ from coordinator.state.model import Access, Permission
 
 
 def _seal(account: str, content: bytes) -> Permission:
-    """Returns a permission for a key that does not exist."""
+    """Returns the seal of a document: a permission for a nonexistent key whose name contains the document's hash."""
     digest = hashlib.sha256(content).hexdigest()
     return Permission(TEXTS + f"{account}/{digest}".encode(), None, Access.READ)
 
 
 def read(node: UserNode, account: str) -> bytes | None:
-    """Returns a document; None: there is none, or root has not written it."""
+    """Returns a document, or None if it is missing or does not match its seal."""
     role = node.state.accounts.role(account)
     kv = role and node.state.get(TEXTS + account.encode())
     return kv.value if role and kv and _seal(account, kv.value) in role.permissions else None
 
 
 async def write(node: UserNode, account: str, content: bytes) -> None:
-    """Creates or replaces a document. At each moment, the old or the new one counts. Raises RequestError."""
+    """Creates or replaces a document. The old or the new version is valid at all times. Raises RequestError."""
     new, note = node.state.accounts.role(account) is None, (TEXTS + account.encode(), content)
     await replacements.make(node, SetPermissions(account, (_seal(account, content),), new, note))
 

@@ -26,7 +26,7 @@ PERIOD_S = 60.0
 
 
 async def sweep_for_ever(system: UserNode) -> None:
-    """The leader's task."""
+    """Periodically removes expired tokens and unused accounts. Runs only on the leader."""
     unused, seen_at = set[str](), dict[ApiToken, float]()
     while True:
         await asyncio.sleep(PERIOD_S)
@@ -36,16 +36,19 @@ async def sweep_for_ever(system: UserNode) -> None:
 
 
 async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> None:
-    """Removes expired tokens whose lifetime was measured, too: the others work again if a wrong time is corrected.
+    """Removes the tokens that have expired both by the wall clock and by their measured age.
 
-    `seen_at`: when earlier calls first saw each token. It is kept current.
+    A token that has only expired by the wall clock is kept, so that it works again if a wrong clock is corrected.
+
+    `seen_at` records when earlier calls first saw each token. This function updates it.
     """
     loop, gone = asyncio.get_running_loop(), set(seen_at)
 
     def is_over(token: ApiToken) -> bool:
         gone.discard(token)
         age_ms = (loop.time() - seen_at.setdefault(token, loop.time())) * 1000
-        # A token has no revision. If it has a user of its own, that tells its age to a new leader.
+        # A token has no revision from which a new leader could tell its age. So use the age of the user that was
+        # created for the token, if there is such a user.
         if (user := system.state.accounts.user(mapped.TOKEN + token.id)) is not None:
             age_ms = max(age_ms, system.ages.age_ms(user.created_revision + 1))
         lived = age_ms >= token.expires_ms - token.created_ms
@@ -57,7 +60,10 @@ async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> No
 
 
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
-    """Returns the accounts that are unused now. They stay until the next time, as a new one is not used at once."""
+    """Deletes the accounts in `unused_before` that are still unused, and returns all accounts found unused.
+
+    An account must be unused in two sweeps, because a new account is not used immediately.
+    """
     accounts, slicer = system.state.accounts, TimeSlicer(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
     for user in [*accounts.users()]:

@@ -21,9 +21,9 @@ from coordinator.gateways.consul.rules import Rule
 from coordinator.state.model import Permission
 
 IDENTITY = "consul-identity:"
-"""What the names of the roles begin with."""
+"""The name prefix of the roles that store identities and templated policies."""
 SERVICE, NODE = "service", "node"
-"""Identities. They have the rules of the templates with `_BUILTIN` before their names."""
+"""The two kinds of identities. They have the rules of the templates `builtin/service` and `builtin/node`."""
 
 _BUILTIN = "builtin/"
 _VARIABLE = "{{.Name}}"
@@ -50,7 +50,7 @@ class Identity(NamedTuple):
 
     @classmethod
     def of(cls, role: str) -> Identity:
-        """The opposite of `role`."""
+        """Parses the name of a role. This is the inverse of the property `role`."""
         kind, _, name = role.removeprefix(IDENTITY).partition(":")
         return cls(kind, name)
 
@@ -59,7 +59,7 @@ class Identity(NamedTuple):
         return f"{IDENTITY}{self.kind}:{self.name}"
 
     def rules(self) -> list[Rule]:
-        """Raises ConsulError if the template is unknown, or the name does not fit it."""
+        """Returns the identity's rules. Raises ConsulError if the template is unknown or the name is invalid."""
         rules = _template(_BUILTIN + self.kind if self.kind in (SERVICE, NODE) else self.kind)
         if not (_NAME.fullmatch(self.name) if _has_variable(rules) else not self.name):
             raise ConsulError(
@@ -70,8 +70,8 @@ class Identity(NamedTuple):
         return [rule._replace(name=rule.name and self.name) for rule in rules]
 
     def permissions(self) -> list[Permission]:
-        """Raises RequestError."""
-        # No template has a rule about keys, so their prefix does not matter.
+        """Returns the permissions for the identity's rules. Raises RequestError."""
+        # No template has a rule about keys, so `consul_prefix` does not matter.
         return granted_by(self.rules(), "")
 
 
@@ -95,7 +95,7 @@ def _has_variable(rules: Iterable[Rule]) -> bool:
 
 
 def identities_of(roles: Iterable[str], datacenter: str) -> dict[str, list[dict[str, object]]]:
-    """Returns the fields of a token or a role for the identities among some roles."""
+    """Returns the reply fields that list the identities and templated policies among `roles`."""
     found: dict[str, list[dict[str, object]]] = {}
     for kind, name in (Identity.of(role) for role in roles if role.startswith(IDENTITY)):
         item: dict[str, object]

@@ -42,11 +42,11 @@ from coordinator.state.model import ApiToken
 from coordinator.work.steps import TimeSlicer
 
 DOCUMENT_SIZE_BYTES = 2048
-"""This much JSON is encoded in about the same time as a token."""
+"""The size that `LongList` assumes for a token: encoding a token takes about as long as this much JSON."""
 FROM_LOGIN = "token created via login ({})"
-"""What the description of a token from an auth method begins with. A token has no other field for the method."""
+"""The start of the description of a token from a login. No other field of a token records its auth method."""
 BOOTSTRAP_ID = "00000000-0000-0000-0000-0000000000b0"
-"""There can be only one token with an id, so only one of several calls succeeds."""
+"""The fixed id of the bootstrap token. Token ids are unique, so only one of several bootstrap requests succeeds."""
 NOT_ENFORCED = "ACLs are NOT ENFORCED yet: everybody may do everything until `coordctl auth enable`"
 
 log = structlog.get_logger()
@@ -71,7 +71,7 @@ class Bootstrap(Document):
 
 
 def method_of(token: ApiToken) -> str:
-    """Returns the auth method that a token comes from; empty: none."""
+    """Returns the auth method that a token comes from, or an empty string if no login has created the token."""
     return found[1] if (found := _FROM_LOGIN.match(token.description)) else ""
 
 
@@ -81,7 +81,7 @@ def after(ttl: Duration, now_ms: int) -> int:
 
 
 def _expires_ms(wanted: NewToken, now_ms: int) -> int:
-    """Returns when a token is to expire; 0: never. Raises ConsulError."""
+    """Returns when a token will expire, or 0 if it never expires. Raises ConsulError."""
     if wanted.expiration_ttl < 0 or (wanted.expiration_ttl and wanted.expiration_time):
         raise ConsulError(400, "Give a positive ExpirationTTL, or else an ExpirationTime")
     if not wanted.expiration_time:
@@ -103,7 +103,7 @@ async def _wanted(call: Call) -> NewToken:
 
 
 def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]]:
-    """Like `user_for`, but the only link of a token may also name any user."""
+    """Like `user_for`, but if the token names exactly one policy or role, that name may be any existing user."""
     accounts, identities = (
         call.node.state.accounts,
         wanted.identities(call.settings.consul_datacenter),
@@ -111,7 +111,7 @@ def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]
     links = (*wanted.policies, *wanted.roles)
     names = {link.name or link.id for link in links}
     known = mapped.roles_in(accounts) if wanted.roles else mapped.policies_in(accounts)
-    # The id of a deleted policy must not lead to a user with its name.
+    # A link with the id of a deleted policy must not resolve to a user who has that policy's name.
     by_name = all(link.id in ("", MANAGEMENT[1], *names) for link in links)
     if len(names) == 1 and by_name and not identities and mapped.find(known, links[-1]) is None:
         name = names.pop()
@@ -124,7 +124,10 @@ def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]
 def user_for(
     accounts: Accounts, wanted: NewToken, identities: Collection[Identity], id: str, prefix: str
 ) -> tuple[str, set[str]]:
-    """Returns the user of a token, with its roles if it is the token's own. Raises RequestError."""
+    """Returns the user that a token acts as, and the roles to give that user. Raises RequestError.
+
+    The set of roles is empty unless the user is created for this token.
+    """
     if wanted.roles:
         if (role := mapped.find(mapped.roles_in(accounts), wanted.roles[0])) is None:
             raise ConsulError(400, "No such ACL role")
@@ -152,17 +155,18 @@ async def create(call: Call) -> web.Response:
 
 
 async def bootstrap(call: Call) -> web.Response:
-    """Acts as its caller, so it gets nothing if authentication is turned on meanwhile."""
+    """Creates the bootstrap token. This runs as the caller, so it fails if authentication is turned on meanwhile."""
     await call.read()
     accounts = call.node.state.accounts
     if accounts.enabled or accounts.token(BOOTSTRAP_ID) is not None:
         raise ConsulError(403, "Permission denied: ACL bootstrap no longer allowed")
     secret = decode(Bootstrap, await call.body() or b"{}").bootstrap_secret
     wanted = NewToken(description="Bootstrap Token (Global Management)", secret_id=secret)
-    # Not the user root, which may not exist yet, and could never get a password if it were added without one.
+    # The token gets its own user. The user root may not exist yet, and if it were added here without a password, it
+    # could never get one.
     found, secret = await add(call.node, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
     log.warning("a bootstrap token was created", note=NOT_ENFORCED)
-    # `consul acl bootstrap` prints the description, but no header or further field.
+    # Put the warning into the description, because `consul acl bootstrap` prints no headers or extra fields.
     told = {"SecretID": secret, "Description": f"{wanted.description}. {NOT_ENFORCED}"}
     response = reply(document_of(call, found) | told)
     response.headers["Warning"] = f'299 - "{NOT_ENFORCED}"'
@@ -179,7 +183,7 @@ async def _create(
 async def add(
     node: UserNode, id: str, user: str, policies: Collection[str], wanted: NewToken, expires_ms: int
 ) -> tuple[Found, str]:
-    """Creates a token, and its user if that is its own. Returns it with its secret. Raises RequestError."""
+    """Creates a token, and its dedicated user if it needs one. Returns the token and secret. Raises RequestError."""
     attempt = partial(_add, node, id, user, policies, wanted, expires_ms)
     if user != TOKEN + id:
         return await attempt()
@@ -245,7 +249,8 @@ async def update(call: Call) -> web.Response:
             await remove(call.node, (before, token))
             return reply(document_of(call, (user, anonymous.TOKEN)))
         stays = user == before and accounts.token(token.id) is not None
-        # One step changes the rights. The description comes before it, as the token may be the caller's.
+        # The rights change in a single step. Change the description first, because the caller may be taking rights away
+        # from its own token.
         if stays and changed != token:
             await replacements.make(call.node, ReplaceToken(user, changed))
         if user == TOKEN + token.id:
@@ -276,13 +281,13 @@ async def delete(call: Call) -> web.Response:
 
 
 async def remove(node: UserNode, found: Found) -> None:
-    """Deletes a token, and its user if that is its own. Raises RequestError."""
+    """Deletes a token, and also its user if the user was created for this token. Raises RequestError."""
     user, id = found[0], found[1].id
     await mapped.change_if_needed(node, DeleteUser(user) if user == TOKEN + id else DeleteToken(id))
 
 
 async def remove_all(node: UserNode, selects: Callable[[ApiToken], bool]) -> None:
-    """Like `remove`, for some of all tokens."""
+    """Calls `remove` for each token for which `selects` returns True."""
     slicer = TimeSlicer(node.user)
     for found in node.state.accounts.tokens():
         await slicer.step()

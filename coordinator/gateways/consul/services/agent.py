@@ -27,7 +27,7 @@ from coordinator.plugins.interface import User
 from coordinator.state.commands import Range, Selector
 
 VERSION = "1.15.0"
-"""The version of Consul by which clients choose what to send."""
+"""The Consul version that is reported to clients, which use it to decide what requests they can send."""
 
 STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}
 _ALIVE, _FAILED = 1, 4
@@ -49,7 +49,7 @@ class Agent:
         )
 
     def _registered(self, call: Call, id: str = "") -> Listing:
-        """Returns what Consul's clients have registered for the caller's node; with `id`, one service.
+        """Returns the instances registered through Consul's API on the caller's node, filtered by `id` if given.
 
         The right to register a service is enough to see it here.
         """
@@ -65,7 +65,8 @@ class Agent:
             found = [instance for instance in found if instance.full_id == wanted]
         if not rights.root:
             found = list(filter(readable, found))
-        # Where teams use the same id, the first one counts.
+        # If several teams use the same id, replies show the first instance. So put the instances that the caller may
+        # change first.
         found.sort(key=lambda instance: (not may_change(rights, instance), *instance.claim))
         return Listing(found, records_of(catalog, found), 0, ())
 
@@ -157,7 +158,7 @@ def description(
     servers: tuple[int, str],
     meta: dict[str, str],
 ) -> object:
-    """Returns the reply to `agent/self`. `servers`: their number, and the address of the leader."""
+    """Returns the reply to `agent/self`. `servers` holds the number of cluster nodes and the address of the leader."""
     stats = {"known_servers": str(servers[0]), "leader_addr": servers[1]}
     identity = {"Datacenter": datacenter, "NodeName": name, "NodeID": id}
     config = {**identity, "PrimaryDatacenter": datacenter, "Server": False, "Version": VERSION}

@@ -50,7 +50,7 @@ class Catalog:
             Route("GET", "catalog/node/*", self.node),
             Route("GET", "catalog/node-services/*", self.node_services),
             Route("PUT", "catalog/register", self.register),
-            # Our own, for a dry run of `import-consul`.
+            # This endpoint is not part of Consul's API. It serves the dry run of `import-consul`.
             Route("PUT", "coordinator/try-register", partial(self.register, trial=True)),
             Route("PUT", "catalog/deregister", self.deregister),
         )
@@ -62,7 +62,8 @@ class Catalog:
             listing = directory.everything(external=True)
             if not call.catalog.shows(EVERY):
                 return listing
-            # Every Spring program waits here, and need not wake for the result of a check.
+            # Use the revision of the last changed definition as the index. Every Spring program blocks on this
+            # endpoint, and should not be woken by check results.
             return listing._replace(revision=call.catalog.defined_at)
 
         def render(listing: Listing) -> object:
@@ -119,7 +120,8 @@ class Catalog:
                 taken: set[str] = set()
                 ranked = sorted(listing.instances, key=lambda instance: instance.claim)
                 for service in _services(call, node, listing._replace(instances=ranked)):
-                    # In other interfaces, and among teams, an id is only unique in its service.
+                    # Prefix a duplicate id with its service. Ids from other interfaces, or from different teams, are
+                    # only unique within a service.
                     key = f"{service.service}/{service.id}" if service.id in taken else service.id
                     taken.add(key)
                     yield (key, service) if matches(service) else None
@@ -185,7 +187,7 @@ class Catalog:
                     raise ConsulError(500, f"failed inserting check: {missing}")
                 if not (check.check_id or check.name):
                     raise ConsulError(500, "failed inserting check: Missing check ID")
-                # Programs that copy a catalog send this check of the agent along.
+                # Skip the reserved check `serfHealth`, which programs that copy a catalog send with the others.
                 if check.check_id != replies.NODE_ALIVE:
                     node.declare(owner, declared_checks.written(check))
 
@@ -241,7 +243,8 @@ def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
 def _services(call: Call, node: replies.Node, listing: Listing) -> Iterator[replies.Service]:
     for instance in listing.services():
         service = replies.service_of(instance, own_of(instance), call.settings.consul_datacenter)
-        # Without an address, clients take that of the node, which may be the word of another team.
+        # Clients use the node's address if a service has none. Another team may have set the node's address, so show
+        # the instance's address if the two differ.
         at_node = service.address or instance.address == node.address
         yield service if at_node else replace(service, address=instance.address)
 

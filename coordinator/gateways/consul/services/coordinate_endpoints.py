@@ -91,6 +91,6 @@ class CoordinateEndpoints:
 
 
 async def datacenters(call: Call) -> web.Response:
-    """There is no WAN, in which the servers would have coordinates."""
+    """Returns the only datacenter without coordinates, because the servers are not part of a WAN pool."""
     datacenter = call.settings.consul_datacenter
     return reply([{"Datacenter": datacenter, "AreaID": "wan", "Coordinates": []}])

@@ -30,14 +30,14 @@ from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 
 COORDINATES = ROOT + b"coordinates/"
-"""A coordinate is below this under the name of its node in lower case."""
+"""The prefix of the keys that store coordinates. It is followed by the node's name in lower case."""
 DIMENSIONS = 8
 SIZE_BYTES_MAX = 2_048
 SWEEP_PERIOD_S = 600.0
 
 
 class Coordinate(Document, rename="pascal"):
-    """A place in a space in which distances are round-trip times, in seconds."""
+    """A point in a space in which distances are round-trip times, in seconds."""
 
     vec: list[float] = field(default_factory=list)
     error: float = 0.0
@@ -66,19 +66,22 @@ def key_of(node: str) -> bytes:
 
 
 class Coordinates:
-    """The stored coordinates, for the time of one request."""
+    """Reads the stored coordinates. Each request creates its own `Coordinates`."""
 
     def __init__(self, system: User) -> None:
         self._system = system
         self._members = {member.peer.name.lower() for member in system.node.members()}
 
     def since(self, node: str) -> float:
-        """Returns the revision from which on a node is known to exist; infinity: it does not."""
+        """Returns the revision since which a node is known to exist, or infinity if the node does not exist."""
         there = (each.create_revision for each in self._system.catalog.on_node(node.lower()))
         return 0 if node.lower() in self._members else min(there, default=math.inf)
 
     def of(self, node: str) -> Placed | None:
-        """Returns the coordinate of a node. One that is older than the node belonged to another with its name."""
+        """Returns the coordinate of a node, or None if it has no valid coordinate.
+
+        A coordinate that is older than the node is ignored, because it belonged to an earlier node with that name.
+        """
         kv = self._system.node.state.get(key_of(node))
         if kv is None or len(kv.value) > SIZE_BYTES_MAX or kv.mod_revision < self.since(node):
             return None
@@ -89,7 +92,10 @@ class Coordinates:
         return placed if len(placed.coord.vec) == DIMENSIONS else None
 
     def distances(self, near: str) -> Callable[[str], float]:
-        """Returns the sort key for names of nodes: first `near` itself, and last those without a coordinate."""
+        """Returns a key function that sorts node names by distance from `near`.
+
+        `near` itself comes first, and nodes without a coordinate come last.
+        """
         origin = self.of(near)
 
         @cache
@@ -103,7 +109,7 @@ class Coordinates:
 
 
 async def remove_orphans(system: User) -> None:
-    """As leader, deletes the coordinates of nodes that are gone, for ever."""
+    """Runs forever on the leader, and deletes the coordinates of nodes that no longer exist."""
     node = system.node
 
     async def remove(kv: KeyValue) -> None:

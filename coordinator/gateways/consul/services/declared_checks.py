@@ -26,7 +26,10 @@ from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
 
 TIMEOUT_MS_DEFAULT = 10_000
 DEREGISTER_MS_MIN = 60_000
-"""As in Consul. Checks begin as critical, so a shorter time would remove programs that are starting."""
+"""The minimum of `DeregisterCriticalServiceAfter`, as in Consul.
+
+Checks begin as critical, so a shorter time would remove programs that are starting.
+"""
 TOO_MANY_REQUESTS = 429
 DEFAULT_HEADERS = {"User-Agent": "Consul Health Check", "Accept": "text/plain, text/*, */*"}
 """Consul's checks send these headers. Services recognize a check by them, for example to let it in without a login."""
@@ -45,11 +48,11 @@ class Origin(NamedTuple):
 
     node: str
     address: str
-    """Empty: its agent runs the check."""
+    """The node's address, or an empty string if the node's agent runs the check."""
 
 
 def declared(check: Check, id: str, name: str, origin: Origin, limits: Limits) -> Declared:
-    """Returns a check of a caller. Raises ConsulError; the catalog validates the result further."""
+    """Converts a caller's check for storage. Raises ConsulError; the catalog validates the result further."""
     initial = reported(check.status, "")
     if origin.address:
         check.refuse_unsupported()
@@ -62,7 +65,7 @@ def declared(check: Check, id: str, name: str, origin: Origin, limits: Limits) -
 
 
 def deregister_ms(check: Check) -> int:
-    """Returns how long a check may be critical before its service is removed; 0: for ever."""
+    """Returns how long a check may be critical before its service is removed, or 0 if there is no limit."""
     after = check.deregister_critical_service_after
     return min(max(after.ms, DEREGISTER_MS_MIN), 30 * DAY_MS) if after > 0 else 0
 
@@ -108,7 +111,7 @@ def _kind(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
     if check.ttl <= 0:
         raise _invalid("TTL must be > 0 for TTL checks")
     most = min(limits.session_ttl_ms_max, DAY_MS)
-    # An agent has its own timer, which takes the TTL as it was given.
+    # The limit does not apply to an agent, whose own timer uses the requested TTL instead of a session.
     if check.ttl.ms > most and origin.address:
         raise _invalid(f"TTL must be at most {most // 1000}s, unless the host has an agent")
     return {"kind": TTL, "ttl_ms": max(min(check.ttl.ms, most), limits.session_ttl_ms_min, 500)}
@@ -140,7 +143,8 @@ def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
         "timeout_ms": min(timeout_ms, TIMEOUT_MS_MAX),
         "failures_before_critical": min(max(check.failures_before_critical, 1), COUNT_MAX),
         "successes_before_passing": min(max(check.success_before_passing, 1), COUNT_MAX),
-        # A name may resolve to the loopback, too, which only shows when the check runs.
+        # Store whether loopback targets are allowed, because a host name may turn out to resolve to one when the check
+        # runs.
         "loopback": not origin.address or is_loopback(origin.address),
     }
 
@@ -191,16 +195,19 @@ def _place(text: str, origin: Origin, *, tls: bool) -> dict[str, Any]:
 
 
 def _server_name(given: str | None, host: str, *, tls: bool) -> dict[str, str]:
-    """Returns the field that keeps the given name for the certificate, if the check connects to another `host`."""
+    """Returns `server_name` if `host` replaces the loopback name `given`, so that TLS still verifies `given`."""
     return {"server_name": given} if tls and given in LOOPBACK_HOSTS and given != host else {}
 
 
 def _host(host: str, origin: Origin) -> str:
-    """Returns the host that a check connects to: the caller's, if that is what it would be for an agent."""
+    """Returns the host that a check connects to.
+
+    An empty or loopback host means the caller's machine. If the cluster runs the check, the caller's address is used.
+    """
     if not origin.address:
         return host or "localhost"
     try:
-        # Also reads the short forms of IPv4, such as 127.1.
+        # `inet_aton` also accepts the short forms of IPv4, such as 127.1.
         plain = socket.inet_ntoa(socket.inet_aton(host))
     except (OSError, ValueError):
         plain = host

@@ -24,21 +24,27 @@ from coordinator.state.commands import Selector
 
 
 class Listing(NamedTuple):
-    """Instances at one revision. It does not change, so it can be read in several steps."""
+    """The instances at one revision. A listing does not change, so it can be read in several steps."""
 
     instances: Sequence[Instance]
     records: Mapping[tuple[str, str], Instance]
-    """Those of their nodes, by the node's name and the service for which they count, or EVERY."""
+    """The records of the instances' nodes, keyed by node name and by a service to which the record applies.
+
+    The service EVERY means that the record applies to all listed services of its node.
+    """
     revision: int
-    """The index of a reply."""
+    """The revision that the reply reports as its Consul index."""
     keys: tuple[Selector, ...]
     steps: Iterable[None] = ()
-    """They fill `records` and order the instances, so they must be taken first."""
+    """Deferred work that fills `records` and sorts `instances`. Exhaust this iterable before reading either."""
     distance: Callable[[str], float] = lambda node: 0.0
-    """By which its nodes are ordered, before their names."""
+    """The key function by which nodes are sorted. Nodes at the same distance are sorted by name."""
 
     def ordered(self, distance: Callable[[str], float]) -> Listing:
-        """Returns it with the nearest nodes first, once its steps are taken. `distance` caches, by a node's name."""
+        """Returns a listing whose `steps` sort the instances, with the nearest nodes first.
+
+        `distance` takes a node's name, and must cache its results.
+        """
         instances = list(self.instances)
 
         def steps() -> Iterator[None]:
@@ -51,12 +57,12 @@ class Listing(NamedTuple):
         return self._replace(instances=instances, steps=steps(), distance=distance)
 
     def record(self, instance: Instance) -> Instance | None:
-        """Returns the record of an instance's node. It does not count for instances of other interfaces."""
+        """Returns the record of an instance's node. Returns None for instances of other interfaces."""
         pair = instance.node, instance.service
         return self.records.get(pair) if instance.interface == INTERFACE else None
 
     def nodes(self) -> Iterator[tuple[Instance, Instance | None] | None]:
-        """Yields an instance of each node, with the node's record; and None where the caller may pause."""
+        """Yields an instance of each node, with the node's record. Also yields None where the caller may pause."""
         nodes: dict[str, list[Instance]] = {}
         yield from _group(self.instances, nodes)
         for name in sorted(sorted(nodes), key=self.distance):
@@ -67,11 +73,11 @@ class Listing(NamedTuple):
             yield best[0], self.records.get((name, EVERY))
 
     def services(self) -> Iterator[Instance]:
-        """Yields the instances that are no records of nodes."""
+        """Yields the instances that are not records of nodes."""
         return (instance for instance in self.instances if instance.service != NODES)
 
     def checks(self) -> Iterator[replies.Check | None]:
-        """Yields the checks of all nodes, and then those of all services; and None where the caller may pause."""
+        """Yields all node checks, and then all service checks. Also yields None where the caller may pause."""
         for node in self.nodes():
             if node is None:
                 yield None
@@ -90,7 +96,7 @@ class Directory:
     def __init__(
         self, visible: UserCatalog, system: UserCatalog, members: Sequence[Peer] = ()
     ) -> None:
-        """`system`: reads the records of nodes, as whoever sees an instance also sees its node."""
+        """Reads the records of nodes from `system`, because a user who sees an instance may also see its node."""
         self._visible = visible
         self._system = system
         self._members = members
@@ -103,9 +109,12 @@ class Directory:
         calling: bool = False,
         audience: Audience = CALLERS,
     ) -> Listing:
-        """Returns the instances of a service that have all these tags, in any case; without instances, its proxies.
+        """Returns a service's instances that have all `tags`, ignoring case.
 
-        `calling`: the client asks whom to call, so proxies replace instances if its `audience` gets them.
+        If the service has no instances, its proxies are returned instead.
+
+        Set `calling` if the client wants addresses to call. Proxies then replace the instances if `audience` is meant
+        to use proxies.
         """
         service, visible = portable_service(name), self._visible
         split = [*map(split_tag, tags)]
@@ -127,7 +136,8 @@ class Directory:
     def node(self, name: str, caller: str = "") -> Listing:
         """Returns the instances on a node, and its record.
 
-        `caller`: an address whose node exists without instances, too, as `agent/self` names it.
+        `caller` is the caller's address if `name` is the caller's own node. That node is listed even without instances,
+        because `agent/self` reports it.
         """
         servers = [server for server in self._servers() if server.node == name.lower()]
         found = sorted(self._visible.on_node(name.lower()), key=lambda instance: instance.place)
@@ -136,13 +146,16 @@ class Directory:
         return self._of_all_services([*servers, *found])
 
     def everything(self, *, external: bool = False) -> Listing:
-        """Returns all instances, and the records of nodes. `external`: also the proxies of services without any."""
+        """Returns all instances, and the records of nodes.
+
+        With `external`, also returns the proxies of services that have no instances.
+        """
         instances = self._servers()
         for name in self._visible.services():
             found = self._visible.service(name)
             instances += self._visible.endpoints(name) if external and not found else found
         if not self._visible.shows(EVERY):
-            # Its index depends on the records.
+            # The index of a partial view depends on the records, so they must be found now instead of in `steps`.
             return self._of_all_services(instances)
         records: dict[tuple[str, str], Instance] = {}
         steps = self._find_later(self._system.service(NODES), instances, records)
@@ -183,7 +196,7 @@ class Directory:
 
 
 def _group(instances: Sequence[Instance], nodes: dict[str, list[Instance]]) -> Iterator[None]:
-    """Adds instances to their nodes, in steps."""
+    """Groups `instances` by node into `nodes`, and yields where the caller may pause."""
     for part in slices(instances):
         for instance in part:
             nodes.setdefault(instance.node, []).append(instance)

@@ -163,7 +163,7 @@ class Draft:
 
     @property
     def active(self) -> bool:
-        """For a node's record: whether it affects the health of the node's services, by checks or by its state."""
+        """Whether this draft of a node's record affects the health of the node's services, by checks or state."""
         return not self.removed and bool(self.checks or self.state.status != "passing")
 
 
@@ -275,7 +275,7 @@ class NodeEdit:
         return found
 
     def service(self, id: str, *, taking: bool = False) -> Draft | None:
-        """Returns the draft of the service with a Consul id; None if there is none. See `_find` for `taking`."""
+        """Returns the draft of the service with a Consul id, or None if there is none. See `_find` for `taking`."""
         wanted = full_id(id, self._name)
         candidates = [i for i in self._present if i.full_id == wanted and i.service != NODES]
         return self._find(

@@ -26,7 +26,7 @@ def id_of(instance: Instance) -> str:
 async def refuse_if_anywhere(
     call: Call, system: User, what: str, meant: Callable[[Instance], bool]
 ) -> None:
-    """Like `refuse_any`, for the instances of the whole catalog that may be meant."""
+    """Calls `refuse_any` with all instances in the catalog for which `meant` returns True."""
     slicer = TimeSlicer(call.node.user)
     for service in system.catalog.services():
         refuse_any(call, what, filter(meant, system.catalog.service(service)))
@@ -35,7 +35,7 @@ async def refuse_if_anywhere(
 
 
 def refuse_any(call: Call, what: str, instances: Iterable[Instance]) -> None:
-    """Raises ConsulError, which says how to remove it, if the caller may see one of these instances."""
+    """Raises ConsulError if the caller may see one of `instances`. The message says how to remove that instance."""
     for instance in instances:
         key = Selector(definition_key(instance.service, instance.id))
         if call.node.rights.missing(Range(key)) is not None:

@@ -23,11 +23,11 @@ DEPTH_MAX = 32
 PATTERNS_MAX = 8
 PATTERN_SIZE_MAX = 256
 PATTERN_SIZE_BYTES_MAX = 32 * 1024
-"""Of a compiled regular expression."""
+"""The memory limit of a compiled regular expression."""
 STEPS_PER_ITEM = 1_000
-"""What evaluating an item may take on average."""
+"""The number of `Budget` steps that a filter may spend per item on average."""
 STEPS_MAX = 10_000
-"""What it may take for one item."""
+"""The maximum number of `Budget` steps that a filter may spend on a single item."""
 
 _TOKEN = re.compile(
     r"""\s*(?:(?P<text>"(?:[^"\\]|\\.)*+"|`[^`]*`)|(?P<sign>==|!=|[()\[\]])"""
@@ -51,10 +51,10 @@ def _invalid(reason: str) -> ConsulError:
 
 
 class Filter:
-    """An expression for the items of one reply."""
+    """A compiled filter expression, which is applied to the items of one reply."""
 
     def __init__(self, expression: str, kind: type) -> None:
-        """`kind`: the class of the items. An empty expression matches all. Raises ConsulError."""
+        """`kind` is the class of the items. An empty expression matches every item. Raises ConsulError."""
         self._budget = Budget(STEPS_MAX)
         self._kind = _type_of(kind)
         self._patterns = 0
@@ -138,7 +138,7 @@ class Filter:
         return self._select(left, "matches", ".".join(self._operand()), negated)
 
     def _operand(self) -> list[str]:
-        """Returns the parts of a selector. Joined by dots, they are a value."""
+        """Parses an operand into the parts of a selector. If it is a literal, the caller joins the parts with dots."""
         token = self._next()
         if token.kind == "text":
             return [_unquoted(token.text)]
@@ -227,8 +227,8 @@ class Filter:
 
 
 def compile_pattern(pattern: str, *, groups: bool = False) -> Any:
-    """Returns a regular expression of a client. Raises ConsulError."""
-    # RE2 has the syntax of Go, and takes linear time. Few nodes ever need it.
+    """Compiles a regular expression that a client has sent. Raises ConsulError."""
+    # RE2 has the syntax of Go, and takes linear time. It is imported here because few nodes ever need it.
     import re2
 
     options = re2.Options()

@@ -73,7 +73,8 @@ class Health:
         shared = own.widened(call.catalog.settings(service).proxies)
         response = await answer(shared)
         if shared != own and own.widened(call.catalog.settings(service).proxies) == own:
-            # The client was published as a proxy while it waited together with the ordinary callers.
+            # The client has become a proxy of the service while it waited in the query shared by ordinary callers, so
+            # it needs a different answer.
             return await answer(own)
         return response
 

@@ -12,25 +12,37 @@ from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.services.requests import CatalogCheck, CatalogService
 
 HOST = "coordinator/host"
-"""PUT: writes a `HostedNode`, and returns its mark. DELETE: removes the host and its services."""
+"""PUT writes a `HostedNode`, and returns its mark (see `Pulse.marks`). DELETE removes the host and its services."""
 SERVICE = "coordinator/service"
-"""PUT: writes a `HostedService`, and returns its mark. DELETE: removes the service in the parameter `id`; with
-`failed`, because its check was critical for too long."""
-HEALTH = "coordinator/health"
-"""PUT: like SERVICE, for the host's owner. Only writes the maintenance, and checks that agents run. It removes none."""
-HEARTBEAT = "coordinator/heartbeat"
-"""PUT: keeps `serfHealth` passing, and returns a `Pulse`. `former`: the host's address, to learn its other names."""
-RIGHTS = "coordinator/rights"
-"""PUT: returns the caller's access to each of a list of service names; an empty one stands for the host."""
-CLUSTER = "coordinator/cluster"
-"""GET: returns the id of the cluster, or 0 without a leader. It needs no token, and the path has no host."""
-DNS = "coordinator/dns"
-"""PUT: returns the answer to a DNS query, with what the user `dns` may discover. The path has no host.
+"""PUT writes a `HostedService`, and returns its mark. DELETE removes the service in the parameter `id`.
 
-Parameters: `tcp`: as over TCP. `own`: also with what the caller may discover. `hosts`: if the answer needs the
-addresses of host names, the reply only has these names, in the header HOSTS. `address`, repeated: what the agent found
-for them. `consistent`, `max_stale`: as for other reads. `domain`, `ttl`, `negative-ttl`, `passing`, `limit`,
-`truncate`: the `Wishes` of `dns_zone.py`; a node that follows them adds the header FOLLOWED.
+The parameter `failed` says that the service is removed because a check was critical for too long.
+"""
+HEALTH = "coordinator/health"
+"""PUT takes a `HostedService` from the host's owner, and writes only the service's health.
+
+The health consists of the maintenance state and the checks that the agent runs. No check is removed.
+"""
+HEARTBEAT = "coordinator/heartbeat"
+"""PUT keeps `serfHealth` passing, and returns a `Pulse`.
+
+To get `Pulse.former`, the agent sends the host's address in the parameter `former`.
+"""
+RIGHTS = "coordinator/rights"
+"""PUT takes a list of service names, and returns the caller's access to each. An empty name stands for the host."""
+CLUSTER = "coordinator/cluster"
+"""GET returns the id of the cluster, or 0 without a leader. It needs no token, and the path has no host."""
+DNS = "coordinator/dns"
+"""PUT answers a DNS query from the services that the user `dns` may discover. The path has no host name.
+
+The parameter `tcp` says that the query arrived over TCP. `own` adds the services that the caller may discover.
+`consistent` and `max_stale` work as for other reads.
+
+With `hosts`, the node does not resolve the host names that an answer needs, but lists them in the header HOSTS. The
+agent resolves them, and repeats the query with one parameter `address` for each address that it has found.
+
+`domain`, `ttl`, `negative-ttl`, `passing`, `limit` and `truncate` carry the agent's settings; see `dns_zone.Wishes`. A
+node that applies them adds the header FOLLOWED.
 """
 FOLLOWED = "X-Coordinator-Followed"
 HOSTS = "X-Coordinator-Hosts"
@@ -39,12 +51,19 @@ PARTIAL = "X-Coordinator-Partial"
 """The header of a negative DNS answer that did not consider all services, for lack of rights."""
 
 CONTROL, LOG = "\0control", "\0log"
-"""Names for RIGHTS, to control the agent and read its log. WRITE: the caller may; READ: not; NONE: an older node."""
+"""Special names in a RIGHTS request, which ask whether the caller may control the agent or read its log.
+
+The answer is WRITE for yes, and READ for no. Older nodes don't know these names, and answer NONE.
+"""
 MARK, LIFETIME = "\0mark", "\0lifetime"
-"""Names for RIGHTS: a checksum of the caller's permissions, and the milliseconds until its token expires. 0: none."""
+"""Special names in a RIGHTS request, which ask about the caller's token.
+
+MARK returns a checksum of the token's permissions, and LIFETIME returns the milliseconds until the token expires. The
+answer is 0 if there is no checksum or no expiry.
+"""
 
 NONE, READ, WRITE = range(3)
-"""Access. For the host, READ is that of every user."""
+"""The access levels in a reply to RIGHTS. Every user has at least READ access to the host."""
 
 
 class HostedCheck(CatalogCheck):
@@ -54,11 +73,11 @@ class HostedCheck(CatalogCheck):
 
 
 class Hosted(Document):
-    """All that an agent knows of its host, or of one service."""
+    """The base class for an agent's complete description of its host, or of one service."""
 
     checks: list[HostedCheck] = field(default_factory=list)
     maintenance: str | None = None
-    """The reason; None: it is not in maintenance."""
+    """The reason for the maintenance, or None if the host or service is not in maintenance."""
 
 
 class HostedNode(Hosted):
@@ -76,13 +95,19 @@ class Pulse(Document):
     """The reply to a heartbeat."""
 
     marks: dict[str, int] = field(default_factory=dict)
-    """By id, a number for each service on the host that changes when it does. An empty id: the host, if it is alive."""
+    """The mark of each service on the host, by id. A mark is a checksum that changes when the service changes.
+
+    The empty id stands for the host itself, and is only present while the host is alive.
+    """
     revision: int = 0
     leader: str = ""
-    """Its address, as `status/leader` has it."""
+    """The leader's address, as `status/leader` returns it."""
     former: dict[str, bool] = field(default_factory=dict)
-    """Other hosts with the agent's id, and whether each is its former self, and not a living copy."""
+    """The names of other hosts that have this agent's id.
+
+    The value is True if the name is a former name of this host, and False if it belongs to a running clone.
+    """
     authentication: bool = True
     datacenter: str = ""
     accounts_revision: int = 0
-    """Rights may have changed when this has."""
+    """The revision of the cluster's accounts. When it changes, the rights of any token may have changed."""

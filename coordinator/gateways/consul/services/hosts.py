@@ -42,10 +42,10 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import CHECKS_MAX, id_fault, service_fault
 
 LOST_S_MAX = 72 * 3600.0
-"""A host is removed after its agent was silent for this long, as by Consul's `reconnect_timeout`."""
+"""A host is removed after its agent was silent for this long, as with Consul's `reconnect_timeout`."""
 SWEEP_PERIOD_S = 600.0
 NAMES_MAX = 2_000
-"""In one question about rights."""
+"""The maximum number of names in one request to `protocol.RIGHTS`."""
 
 _NOT_RUN = protocol.HostedCheck(status="critical", output="The agent no longer runs this check")
 
@@ -69,7 +69,10 @@ class Hosts:
         )
 
     def _record(self, call: Call) -> Instance | None:
-        """Returns the record of the host, if it is the caller's. Raises ConsulError while another agent lives."""
+        """Returns the host's record if it belongs to the calling agent, and otherwise None.
+
+        Raises ConsulError if another agent has the host's name and is still alive.
+        """
         record = self._catalog.instance(NODES, portable_id(call.name.lower()))
         if record is None or not has_agent(record) or (own := own_of(record)) is None:
             return None
@@ -139,7 +142,8 @@ class Hosts:
                 raise ConsulError(409, f'The agent of "{call.name}" has not joined')
             given = {check_name(check.check_id): check for check in wanted.checks if named}
             for name, check in given.items():
-                # Without room, there are checks that are no longer run, which are critical.
+                # It is safe to skip a new check if there is no room. In that case some stored checks are no longer run,
+                # and the loop below makes them critical.
                 room = len(draft.own.checks) < CHECKS_MAX - 1
                 if name not in draft.own.checks and room and not is_reserved(check.check_id):
                     draft.declare(written(replace(check, notes="", definition={}), check.type))
@@ -200,11 +204,12 @@ class Hosts:
                 call.node, TTL_SESSION, result.session, ttl_ms, call.deadline, periodic=True
             )
         if not session:
-            # Nothing has shown yet that this node is current.
+            # No renewal has proved that this node is up to date, so do a linearizable read.
             await call.read(catalog=True)
         marks = self._marks(call)
         state = self._system.state
-        # A record that counts for nobody, such as one from before its user existed, must be written again.
+        # Omit the host's mark to make the agent write the record again. That is also needed if the record has no
+        # effect, for example because it was written before the agent's user existed.
         if not (session and record and ownership.is_owned(state, record)):
             marks.pop("", None)
         pulse = protocol.Pulse(
@@ -220,7 +225,7 @@ class Hosts:
         return reply(pulse)
 
     async def _former(self, call: Call, address: str) -> dict[str, bool]:
-        """Returns `Pulse.former`. A copy of a machine has its id, too, but lives at another address."""
+        """Returns `Pulse.former`. A clone of a machine has the same agent id, but runs at another address."""
         id, found, slicer = call.text("agent"), {}, TimeSlicer(call.node.user)
         for record in self._catalog.service(NODES):
             own = own_of(record) if has_agent(record) and record.node != call.name.lower() else None
@@ -324,14 +329,15 @@ async def rights(call: Call) -> web.Response:
 
 
 async def remove_lost(acting_as: Callable[[str], User]) -> None:
-    """As leader, removes the hosts whose agents have been silent for LOST_S_MAX, for ever."""
+    """Runs forever on the leader, and removes the hosts whose agents have been silent for LOST_S_MAX."""
     catalog, editor = acting_as(SYSTEM).catalog, Editor(acting_as)
     member = acting_as(SYSTEM).node
     since: dict[str, float] = {}
 
     def if_lost(id: str, node: NodeEdit) -> list[Draft]:
         record = catalog.instance(NODES, id)
-        # The record of another user must not remove the services of all teams.
+        # Only trust a record that the host's owner wrote. Another user's record must not remove the services of all
+        # teams.
         lost = record is not None and is_lost(record) and ownership.is_owned(member.state, record)
         return node.everything() if lost else []
 

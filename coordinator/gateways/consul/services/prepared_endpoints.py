@@ -42,7 +42,7 @@ _ALL = with_prefix(stored.QUERIES)
 _SESSIONS = with_prefix(RECORDS)
 _NOT_FOUND = "Query not found"
 SWEPT_MAX = 32
-"""Queries of ended sessions that are deleted at a time, when their room is needed."""
+"""The maximum number of ended sessions' queries that one request deletes to make room for a new query."""
 
 
 class PreparedEndpoints:
@@ -84,7 +84,7 @@ class PreparedEndpoints:
     async def _wanted(self, call: Call, id: str) -> Definition:
         await _begin_change(call)
         query = await call.document(Definition)
-        # py-consul sends its caller's token unasked.
+        # Accept the caller's own token in `Token`, because py-consul fills it in automatically.
         own = "", call.caller.metadata.get("token")
         if query.token not in own and call.node.state.accounts.enabled:
             raise ConsulError(501, "A query runs with the rights of its caller: leave out Token")
@@ -138,7 +138,7 @@ class PreparedEndpoints:
                     indexes = {"CreateIndex": kv.create_revision, "ModifyIndex": kv.mod_revision}
                     yield msgspec.json.encode(msgspec.to_builtins(query) | indexes)
 
-        # The end of a session ends its queries, but leaves their keys.
+        # Watch the sessions too: the end of a session ends its queries, but leaves their keys.
         keys, state = (_ALL, _SESSIONS), self._system.node.state
         deleted = [last_deletion(state, selector) for selector in keys]
         index = max(state.compacted_revision, *deleted, *(kv.mod_revision for kv in kvs))
@@ -208,7 +208,7 @@ def _validate(query: Definition) -> None:
         )
     if query.template.type not in ("", stored.TEMPLATE):
         raise ConsulError(400, f"Bad Template: its Type must be {stored.TEMPLATE}")
-    # Both raise ConsulError for what could not be executed.
+    # Evaluate the TTL and the template only to validate them. Both raise ConsulError if they are invalid.
     _ = query.ttl_s, query.rendered(query.name)
 
 

@@ -28,7 +28,10 @@ from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 
 QUERIES = ROOT + b"queries/"
-"""A query is below this under its name in lower case; without one under its id, unless it is a template."""
+"""The prefix of the keys that store queries. It is followed by the query's name in lower case.
+
+A query without a name is stored under its id, unless it is a template.
+"""
 QUERIES_MAX = 1_000
 SIZE_BYTES_MAX = 4_096
 NAME_LENGTH_MAX = 253
@@ -38,7 +41,7 @@ TEMPLATE = "name_prefix_match"
 
 _START = b'{"ID":"'
 _ID_END = len(_START) + 37
-"""Where the quote behind the UUID ends in a stored query."""
+"""The offset just after the closing quote of the id, in the JSON of a stored query."""
 _VARIABLE = re.compile(r"\$\{([^}]*)(\}?)")
 _MATCH = re.compile(r"match\(\s*([0-9]{1,3})\s*\)")
 
@@ -83,11 +86,11 @@ class Dns(Part):
 
 class Definition(Part):
     id: str = field(default="", name="ID")
-    """The first field, so that a query is found without decoding the others."""
+    """The id must be the first field, so that a query can be found by id without decoding all stored queries."""
     name: str = ""
     session: str = ""
     token: str = ""
-    """Always empty in a stored one."""
+    """The token is accepted in requests, but is always empty in a stored query."""
     template: Template = field(default_factory=Template)
     service: Selection = field(default_factory=Selection)
     dns: Dns = field(default_factory=Dns, name="DNS")
@@ -98,7 +101,7 @@ class Definition(Part):
 
     @property
     def ttl_s(self) -> int | None:
-        """Of the answers in DNS; None: that of services. Raises ConsulError."""
+        """The TTL of the query's DNS answers, or None to use the TTL for services. Raises ConsulError."""
         try:
             seconds = parse_duration(self.dns.ttl).seconds if self.dns.ttl else None
         except ValueError as error:
@@ -108,7 +111,7 @@ class Definition(Part):
         return None if seconds is None else int(seconds)
 
     def rendered(self, name: str) -> Definition:
-        """Returns a template as it applies to a name; another query as it is. Raises ConsulError."""
+        """Fills in a template's variables for `name`. Other queries are returned unchanged. Raises ConsulError."""
         if not self.template.type:
             return self
         size = len(self.name)
@@ -160,23 +163,23 @@ def _pattern_of(regexp: str) -> Any:
 
 
 class PreparedQueries:
-    """The stored queries. Everybody may execute them, and then sees only the instances that it may see anyway."""
+    """The stored queries. Any user may execute them, but only gets the instances that the user may see anyway."""
 
     def __init__(self, system: User) -> None:
         self._node = system.node
         self._catalog = system.catalog
         self._keys: dict[bytes, list[bytes]] = {}
-        """By how their values begin, up to the end of the id."""
+        """An index for finding queries by id. It maps the start of a stored value, up to `_ID_END`, to its keys."""
         self._watcher: Watcher | None = None
 
     def stored(self) -> Sequence[KeyValue]:
-        """Returns the keys of all queries, also of those whose session has ended."""
+        """Returns the keys of all queries, including queries whose session has ended."""
         found = self._node.state.range(Range(with_prefix(QUERIES), limit=2 * QUERIES_MAX))
         assert isinstance(found, RangeResult)
         return found.kvs
 
     def read(self, kv: KeyValue | None) -> Definition | None:
-        """Returns the query in a key; None if there is none, or its session has ended."""
+        """Returns the query in a key, or None if there is none, or its session has ended."""
         if kv is None or len(kv.value) > SIZE_BYTES_MAX:
             return None
         try:
@@ -190,14 +193,14 @@ class PreparedQueries:
         return self._node.state.get(record_key(session_in(session))) is not None
 
     def with_id(self, id: str) -> KeyValue | None:
-        """Returns the key of a query."""
+        """Returns the stored key and value of the query with this id, or None if there is no such query."""
         if self._watcher is None or not self._watcher.idle:
             self._index()
         keys = self._keys.get(_START + id.lower().encode(errors="replace") + b'"', ())
         return next((kv for kv in map(self._node.state.get, keys) if self.read(kv)), None)
 
     def _index(self) -> None:
-        """Looks at all queries. The watch only tells whether one has changed since, so nothing reads it."""
+        """Rebuilds the index by id. The watch only shows when the index is outdated, so its events are never read."""
         if self._watcher is not None:
             self._watcher.stream.close()
         self._keys = {}
@@ -207,7 +210,10 @@ class PreparedQueries:
         self._watcher = self._node.open_watch_stream().create(1, watched, revision + 1)
 
     def resolve(self, name: str) -> Definition | None:
-        """Returns the query with an id or a name, or else the template with its longest prefix. Raises ConsulError."""
+        """Returns the query whose id or name is `name`. Raises ConsulError.
+
+        Falls back to the template whose name is the longest prefix of `name`.
+        """
         if UUID.fullmatch(name):
             query = self.read(self.with_id(name))
             if query is not None and query.template.type:
@@ -223,7 +229,7 @@ class PreparedQueries:
 
     @property
     def nodes_revision(self) -> int:
-        """That of the last change of a node's record."""
+        """The revision of the last change of a node's record."""
         return self._catalog.revision_of(NODES)
 
     def record_of(self, instance: Instance) -> Instance | None:
@@ -232,7 +238,7 @@ class PreparedQueries:
         return self._catalog.record(instance.node, [instance.service]) if own else None
 
     def matcher(self, wanted: Selection) -> Callable[[Instance], bool]:
-        """Returns whether an instance has the tags and the metadata that a query asks for."""
+        """Returns a function that tests whether an instance has the tags and the metadata that a query asks for."""
         tags = {tag.lower() for tag in wanted.tags}
         excluded = {tag[1:] for tag in tags if tag.startswith("!")}
         required = {tag for tag in tags if not tag.startswith("!")}

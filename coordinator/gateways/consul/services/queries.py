@@ -41,13 +41,13 @@ def filter_of(call: Call, kind: type) -> Filter:
 
 
 def node_meta_of(call: Call) -> Callable[[Mapping[str, str]], bool]:
-    """Returns whether the metadata of a node has all pairs in the parameter `node-meta`."""
+    """Returns a function that tests whether the metadata of a node has all pairs in the parameter `node-meta`."""
     pairs = [text.partition(":") for text in call.texts("node-meta")]
     return lambda meta: all(meta.get(name) == value for name, _, value in pairs)
 
 
 def array(items: Iterable[ItemT | None], matches: Callable[[ItemT], bool]) -> Pieces:
-    """Returns a JSON array of the items that match; None stands for work that led to no item."""
+    """Returns a JSON array of the items that match. An item that is None only gives the encoder a chance to pause."""
     encoded = (msgspec.json.encode(i) if i is not None and matches(i) else b"" for i in items)
     return Pieces(encoded)
 
@@ -55,7 +55,10 @@ def array(items: Iterable[ItemT | None], matches: Callable[[ItemT], bool]) -> Pi
 def mapping(
     pairs: Iterable[tuple[str, object] | None], around: tuple[bytes, bytes] = (b"{", b"}")
 ) -> Pieces:
-    """Returns a JSON object; None stands for work that led to no pair. Of pairs with one name, the first counts."""
+    """Returns a JSON object. If several pairs have the same name, the first pair wins.
+
+    A pair that is None only gives the encoder a chance to pause.
+    """
     names: set[str] = set()
 
     def encode(pair: tuple[str, object] | None) -> bytes:
@@ -77,13 +80,13 @@ def using(call: Call, service: str) -> AbstractContextManager[None]:
 
 
 def near_of(call: Call, default: str = "") -> str:
-    """Returns the node from which the caller wants distances to count; empty: none."""
+    """Returns the node by whose distance the reply is sorted, or an empty string if no sorting is requested."""
     near = call.text("near") or default
     return (call.text("host") or node_name(call.address)) if near in ("_agent", "_ip") else near
 
 
 def caller_at(call: Call) -> str:
-    """Returns the caller's address if the path names its node; otherwise nothing."""
+    """Returns the caller's address if the path names the caller's own node, and otherwise an empty string."""
     with suppress(ConsulError):
         if call.caller.known and call.name.lower() == node_name(call.address):
             return call.address
@@ -100,7 +103,8 @@ async def query(
 ) -> web.Response:
     """Answers a query that may block. Its reply is encoded once for each change of what it finds.
 
-    `uses`: the service, or EVERY, of which the caller counts as a subscriber. `audience`: the one that `find` uses.
+    The caller counts as a subscriber of the service `uses`, which may be EVERY. `audience` must be the audience that
+    `find` uses.
     """
 
     members, near = tuple([member.peer for member in call.node.members()]), near_of(call)

@@ -14,11 +14,14 @@ SERVERS = "consul"
 """The service whose instances are the members of the cluster."""
 
 NODE_CHECK = "consul.node"
-"""The alias by which the checks and the maintenance of a node count for its instances, in every interface."""
+"""The alias check that applies a node's checks and maintenance to the node's instances, in every interface."""
 
 
 Definition = dict[str, bool | int | float | str | list[str] | dict[str, list[str] | None] | None]
-"""Of a check that nobody runs. It has no more levels than Consul's."""
+"""The definition of a check from `catalog/register`, which is stored but never run.
+
+The type allows only as much nesting as Consul's definitions have.
+"""
 
 
 class TaggedAddress(msgspec.Struct, frozen=True, rename="pascal"):
@@ -37,49 +40,49 @@ class NamedPort(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class OwnCheck(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What Consul's clients know of a check besides its status."""
+    """The fields of a check that Consul's clients see, apart from its result."""
 
     id: str
     name: str = ""
     notes: str = ""
     type: str = ""
-    """Empty: it was written to the catalog, and nobody runs it."""
+    """The check's type. It is empty if the cluster does not run the check, but only stores the given status."""
     definition: Definition = {}
-    """Of such a check, as it was sent."""
+    """The definition that the client has sent, for a check with an empty `type`."""
     agents_type: str = ""
-    """The type of such a check, if an agent runs it."""
+    """The check's real type if an agent runs the check. `type` is empty in that case."""
 
 
 class Own(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The fields of a service or a node that the catalog has no place for."""
 
     id: str = ""
-    """The id of the service on its node, or that of the node."""
+    """The Consul id of the service. In a node's record, this is the id of the node."""
     node: str
-    """The name of the node, in its own case."""
+    """The name of the node, with its original capitalization."""
     node_address: str
     address: str = ""
-    """Of the service, as it was sent; empty: that of its node."""
+    """The service's address as the client has sent it. If it is empty, the node's address applies."""
     tagged_addresses: dict[str, TaggedAddress] = {}
     ports: tuple[NamedPort, ...] = ()
-    """As they were sent, with their order and their default."""
+    """The named ports as the client has sent them, including their order and which port is the default."""
     warning_weight: int = 1
     enable_tag_override: bool = False
     checks: dict[str, OwnCheck] = {}
-    """By their names in the definition."""
+    """The checks, keyed by their names in the instance's definition; see `check_name`."""
     external: bool = False
-    """Whether this is a node that was written to the catalog. It then exists without services and checks, too."""
+    """Whether this is a node that was registered explicitly. Such a node exists even without services and checks."""
     agent: str = ""
-    """The id of the agent that stands for this node."""
+    """The id of the agent that manages this node."""
     maintained: bool = False
-    """Whether the agent has begun a maintenance. It leaves that of an operator alone."""
+    """Whether the agent has started the current maintenance. An agent never ends an operator's maintenance."""
 
 
 _decode = msgspec.json.Decoder(Own).decode
 
 
 def own_of(instance: Instance) -> Own | None:
-    """Returns the fields of an instance; None if it has none, or ones that give it another node or id."""
+    """Returns an instance's Consul data, or None if the data is missing or contradicts the instance's node or id."""
     if instance.interface != INTERFACE:
         return None
     try:
@@ -97,7 +100,10 @@ def node_address_of(instance: Instance) -> str:
 
 
 def representative(instances: Iterable[Instance]) -> Instance:
-    """Returns the instance that describes a node without a record: one at the address in its name, or the oldest."""
+    """Chooses the instance that describes a node without a record.
+
+    Prefers an instance whose node address matches the node's name, and then the oldest instance.
+    """
 
     def rank(each: Instance) -> tuple[bool, bool, int]:
         address = node_address_of(each)
@@ -108,7 +114,7 @@ def representative(instances: Iterable[Instance]) -> Instance:
 
 
 def full_id(id: str, node: str) -> str:
-    """Returns the id in the catalog of a service's instance: Consul's ids are only unique on their node."""
+    """Returns an instance's id in the catalog. It includes the node, because Consul's ids are only unique per node."""
     return f"{id}@{node.lower()}"
 
 

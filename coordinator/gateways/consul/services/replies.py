@@ -34,7 +34,7 @@ ALIVE_STATE = InstanceState("passing", "Agent alive and reachable")
 _LOST_STATE = InstanceState("critical", "Agent not live or unreachable")
 _NO_REASON = "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message."
 _MAIN_PORT = "default"
-"""The name of a main port that has none."""
+"""The name under which an instance's main port is listed if that port has no name of its own."""
 _NODE_IDS = uuid.UUID("3f6a2c0e-5b1d-4c57-9a43-7d0c1e8b6f21")
 
 
@@ -131,7 +131,7 @@ class ServiceNode(Reply, kw_only=True, omit_defaults=True):
 
 
 def is_reserved(check_id: str) -> bool:
-    """Returns whether an id is that of a check that nobody declares."""
+    """Returns whether a check id is reserved for a built-in check, so that clients can't declare it."""
     reserved = NODE_ALIVE, NODE_MAINTENANCE, SERVICE_MAINTENANCE, SERVICE_STATE
     return check_id == NODE_CHECK or check_id.partition(":")[0] in reserved
 
@@ -143,12 +143,12 @@ def node_id(name: str) -> str:
 
 
 def name_of(instance: Instance, own: Own | None) -> str:
-    """Returns the name of an instance's service. That of Eureka's would be in capitals."""
+    """Returns the name of an instance's service. Eureka's upper-case names are converted to lower case."""
     return instance.spelled(str.lower) if own is None else instance.name
 
 
 def node_of(instance: Instance, own: Own | None, record: Instance | None, datacenter: str) -> Node:
-    """Returns the node of an instance. `record`: that of the node, if it has one."""
+    """Returns the node of an instance. `record` is the node's record, if it has one."""
     name, address = (own.node, own.node_address) if own else (instance.node, instance.address)
     id, tagged = node_id(instance.node), {"lan": address, "wan": address}
     if record is not None and (stored := own_of(record)) is not None:
@@ -215,7 +215,8 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
         check = maintenance_check("" if of_node else id, state.note)
         found.append((check, InstanceState("critical")))
     elif own is None or state.status != "passing":
-        # Even while it passes, as programs such as Traefik notice that an instance is gone by its checks.
+        # Show the state as a check even while it is passing. Programs such as Traefik only notice that an instance is
+        # gone when its checks disappear.
         found.append((OwnCheck(f"{SERVICE_STATE}:{id}", f"State is {state.status}"), state))
     for name, result in instance.checks.items():
         if own is not None and name == NODE_CHECK:
@@ -224,7 +225,8 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
             found.append((ALIVE, _LOST_STATE if result is NOT_REPORTED else result))
             continue
         known = None if own is None else own.checks.get(name)
-        # Clients take a reserved id for a check of the whole node.
+        # Also generate a new id if a service's check has a reserved id, which clients would mistake for a check of the
+        # whole node.
         if known is None or (not of_node and is_reserved(known.id)):
             kind = instance.check_definitions[name].get("kind")
             known = OwnCheck(
@@ -239,7 +241,7 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
 
 
 def maintenance_check(service_id: str, reason: str) -> OwnCheck:
-    """Returns the check that stands for the maintenance of a service; without an id, of its node."""
+    """Returns the check that stands for the maintenance of a service, or of the node if `service_id` is empty."""
     what = "service" if service_id else "node"
     id = f"{SERVICE_MAINTENANCE}:{service_id}" if service_id else NODE_MAINTENANCE
     notes = reason or _NO_REASON.format(what)
@@ -262,7 +264,7 @@ def check_of(
     service: tuple[str, str, tuple[str, ...]],
     revisions: tuple[int, int],
 ) -> Check:
-    """Returns a check with its result. `service`: id, name and tags."""
+    """Returns a check with its result. `service` holds the service's id, name and tags."""
     return Check(
         node=node,
         check_id=check.id,
@@ -289,7 +291,10 @@ def entry_of(instance: Instance, record: Instance | None, datacenter: str) -> Se
 
 
 def as_last_resort(entry: ServiceEntry) -> ServiceEntry:
-    """Returns the entry of a spare instance for a caller who has no other. Clients would drop it if a check failed."""
+    """Marks all checks of an entry as passing, for an instance that is offered because no healthy one is left.
+
+    Clients would discard the instance if one of its checks were failing.
+    """
     checks = [msgspec.structs.replace(check, status="passing") for check in entry.checks]
     return msgspec.structs.replace(entry, checks=checks)
 

@@ -46,23 +46,26 @@ class Check(Document):
     tls_server_name: str = ""
     alias_service: str = ""
     alias_node: str = ""
-    # These are refused, unless they are in the files of an agent.
+    # The following fields are only allowed in an agent's configuration files.
     args: list[str] = field(default_factory=list)
     script_args: list[str] = field(default_factory=list)
-    # These are refused.
+    # The following fields are always refused.
     script: str = ""
     docker_container_id: str = ""
     udp: str = ""
     h2ping: str = ""
     os_service: str = ""
-    # These have no effect.
+    # The following fields are accepted, but have no effect.
     h2ping_use_tls: bool = False
     output_max_size: int = 0
     shell: str = ""
     token: str = ""
 
     def refuse_unsupported(self) -> None:
-        """Raises ConsulError. It is for new checks: those that an earlier release has accepted keep running."""
+        """Raises ConsulError for unsupported options.
+
+        Call this only for new checks, so that checks accepted by an earlier release keep running.
+        """
         if self.grpc and self.grpc_use_tls and self.tls_skip_verify:
             advice = "name its authority in GRPC_DEFAULT_SSL_ROOTS_FILE_PATH, and set TLSServerName"
             raise ConsulError(400, f"Invalid check: gRPC always verifies a certificate: {advice}")
@@ -108,7 +111,10 @@ class _Service(Document):
     socket_path: str = ""
 
     def refuse_unsupported(self) -> None:
-        """Raises ConsulError. It is for new services: those that an earlier release has accepted stay."""
+        """Raises ConsulError for unsupported options.
+
+        Call this only for new services, so that services accepted by an earlier release stay registered.
+        """
         if self.connect is not None and self.connect.native:
             raise ConsulError(501, "The service mesh (Connect) is not supported")
         if self.socket_path:
@@ -145,7 +151,8 @@ class _Service(Document):
         defaults = [each.port for each in self.ports if each.default]
         if len(defaults) != 1:
             yield "exactly one must be marked as Default"
-        # Consul refuses any `Port` here. But replies have both, and so has what an agent sends to the nodes.
+        # Consul refuses `Port` together with `Ports`. We accept it if it equals the default port, because replies
+        # contain both fields, and so do an agent's requests to the nodes.
         elif self.port not in (0, defaults[0]):
             yield "Port is not the default port: leave it out"
 
@@ -155,12 +162,15 @@ class _Service(Document):
 
 
 class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
-    """The body of `agent/service/register`. An agent stores no unused fields, which older agents would refuse."""
+    """The body of `agent/service/register`.
+
+    Fields with default values are omitted when an agent saves a service, because older agents refuse unknown fields.
+    """
 
     name: str = ""
     check: ServiceCheck | None = None
     checks: list[ServiceCheck] = field(default_factory=list)
-    # These have no effect.
+    # The following fields are accepted, but have no effect.
     locality: Any = None
     namespace: str = ""
     partition: str = ""
@@ -168,7 +178,10 @@ class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
     token: str = ""
 
     def complete(self) -> list[tuple[str, str, Check]]:
-        """Adds what an agent derives; returns id, name and definition of each check. Raises ConsulError."""
+        """Validates the service, and adds the tagged addresses that Consul's agent derives. Raises ConsulError.
+
+        Returns the id, name and definition of each check.
+        """
         if not self.name:
             raise ConsulError(400, "Missing service name")
         self.validate()
@@ -192,7 +205,7 @@ class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
 
 
 def too_many_checks() -> ConsulError:
-    """Returns the error for CHECKS_MAX checks: one is left for the alias of the node, or for its agent."""
+    """Returns the error for too many checks. One of CHECKS_MAX is reserved for `consul.node` or `serfHealth`."""
     return ConsulError(400, f"Invalid check: a service or node may have {CHECKS_MAX - 1} checks")
 
 
