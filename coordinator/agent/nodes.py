@@ -69,6 +69,11 @@ class Reply(NamedTuple):
     headers: Mapping[str, str]
     body: bytes
 
+    @property
+    def is_stale_refusal(self) -> bool:
+        """Whether the token was refused by a stale node, which may have missed a change of rights."""
+        return self.status == 403 and NOT_APPLIED in self.headers
+
     def checked(self) -> bytes:
         """Returns the body. Raises ConsulError, unless the status is 200."""
         if self.status != 200:
@@ -90,6 +95,44 @@ class _Failed(Exception):
         """Whether the node may have applied the request."""
         self.answered = answered
         """Whether the node has replied that it can't serve the request, as opposed to being unreachable."""
+
+
+class _Attempts:
+    """The timing of one request's attempts: the wait time that is left, the pauses, and when to give up."""
+
+    def __init__(self, node_count: int, wait_s: float, attempt_s: float, retry_s: float) -> None:
+        self._clock = asyncio.get_running_loop().time
+        self._node_count, self._attempt_s, self._retry_s = node_count, attempt_s, retry_s
+        self._is_blocking = bool(wait_s)
+        self._waits_until = self._clock() + wait_s
+        self._began_at = self._retries_until = 0.0
+        self._failures = 0
+
+    def begin(self) -> float:
+        """Starts an attempt. Returns the remaining wait time of a blocking query, or 0 for any other request."""
+        self._began_at = self._clock()
+        return max(self._waits_until - self._began_at, 0.001) if self._is_blocking else 0.0
+
+    def count_failure(self, *, answered: bool) -> None:
+        """Counts a failed attempt. The first failure of an outage starts the retry period."""
+        # If a node has served a blocking query for a while, this failure belongs to a new outage.
+        served_s = SERVED_S if answered else self._attempt_s
+        was_served = self._is_blocking and self._clock() - self._began_at > served_s
+        if not self._failures or was_served:
+            self._failures, self._retries_until = 0, self._clock() + self._retry_s
+        self._failures += 1
+
+    @property
+    def tried_all_nodes(self) -> bool:
+        return self._failures >= self._node_count
+
+    async def pause_or_give_up(self, failed: _Failed) -> None:
+        """Pauses after each round of all nodes. Raises Unavailable once all were tried and the retry period is over."""
+        if self.tried_all_nodes and self._clock() >= self._retries_until:
+            raise Unavailable(str(failed)) from None
+        rounds, rest = divmod(self._failures, self._node_count)
+        if not rest:
+            await asyncio.sleep(min(rounds * PAUSE_S, PAUSE_S_MAX) * random.uniform(0.5, 1))
 
 
 class Nodes:
@@ -160,12 +203,10 @@ class Nodes:
 
         The refusal of a stale node stands unless a current node answers.
         """
-        clock = asyncio.get_running_loop().time
-        waits_until, failures, ends_at = clock() + wait_s, 0, 0.0
+        attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
         while True:
-            number, began = self._current, clock()
-            left_s = max(waits_until - began, 0.001) if wait_s else 0.0
+            number, left_s = self._current, attempts.begin()
             wait = f"&wait={left_s:.3f}s" if wait_s else ""
             url = f"{self._urls[number]}/v1/{target}{wait}"
             limit_s = attempt_s + left_s * (1 + JITTER)
@@ -175,7 +216,7 @@ class Nodes:
                         continue
                     raise _Failed("the node belongs to another cluster", sent=False)
                 reply = await self._send(method, url, body, token, limit_s, repeatable, sink)
-                if reply.status == 403 and NOT_APPLIED in reply.headers and isinstance(body, bytes):
+                if reply.is_stale_refusal and isinstance(body, bytes):
                     refusal = reply
                 elif not (refusal and repeatable and STALE in reply.headers):
                     return reply
@@ -183,29 +224,14 @@ class Nodes:
                     "the node may have missed a change of rights", sent=False, answered=True
                 )
             except _Failed as failed:
-                # A request that another request's failover has interrupted counts as failed for the same reason.
-                answered = failed.answered or (number != self._current and self._left_answered)
-                if failed.answered:
-                    self._reachable.add(self._urls[number])
-                elif not answered:
-                    self._reachable.discard(self._urls[number])
+                attempts.count_failure(answered=self._note_reachability(number, failed))
                 self._leave(number, failed)
                 if failed.sent and not repeatable:
                     text = f"rpc error: the request may or may not have been applied: {failed}"
                     raise ConsulError(500, text) from None
-                # If a node has served a blocking query for a while, this failure is a new outage and gets a new retry
-                # period.
-                served_s = SERVED_S if answered else attempt_s
-                if not failures or (wait_s and clock() - began > served_s):
-                    failures, ends_at = 0, clock() + retry_s
-                failures += 1
-                rounds, rest = divmod(failures, len(self._urls))
-                if rounds and refusal:
+                if refusal and attempts.tried_all_nodes:
                     return refusal
-                if rounds and clock() >= ends_at:
-                    raise Unavailable(str(failed)) from None
-                if not rest:
-                    await asyncio.sleep(min(rounds * PAUSE_S, PAUSE_S_MAX) * random.uniform(0.5, 1))
+                await attempts.pause_or_give_up(failed)
 
     async def read_promptly(
         self, method: str, target: str, body: bytes, *, token: str, attempt_s: float
@@ -287,6 +313,17 @@ class Nodes:
         if token == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
             return reply._replace(body=b"Permission denied") if reply.status == 403 else reply
         return reply
+
+    def _note_reachability(self, number: int, failed: _Failed) -> bool:
+        """Updates `_reachable` after a node has failed a request. Returns whether the node is still replying."""
+        if failed.answered:
+            self._reachable.add(self._urls[number])
+            return True
+        # A request that another request's failover has interrupted counts as failed for the same reason.
+        if number != self._current and self._left_answered:
+            return True
+        self._reachable.discard(self._urls[number])
+        return False
 
     def _leave(self, number: int, failed: _Failed) -> None:
         """Fails over to the next node, and interrupts the repeatable requests so that they retry there.

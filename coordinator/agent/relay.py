@@ -59,7 +59,7 @@ class Relay:
         self._remembered: LastAnswers[Reply] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
-        path, query = request.rel_url.raw_path.removeprefix("/v1/"), request.query
+        path = request.rel_url.raw_path.removeprefix("/v1/")
         if path == "/ui" or path.startswith("/ui/"):
             raise ConsulError(404, "An agent has no dashboard: open /ui/ on one of the nodes")
         if path.startswith("/"):
@@ -67,13 +67,7 @@ class Relay:
         given = token_of(request)
         public = not given and request.method == "GET" and path in _PUBLIC
         token = self._host.own_token if public else self._host.token_of_caller(given)
-        pairs = request.rel_url.raw_query_string.split("&")
-        pairs = [pair for pair in pairs if pair and _name(pair) not in ("token", "wait", "host")]
-        executes = path.startswith("query/") and path.endswith("/execute")
-        if path in _ABOUT_HOST or executes or "near" in query:
-            pairs.append(f"host={quote(self._host.identity.name, safe='')}")
-        if path == "event/list":
-            pairs.append(f"after={self._host.sync.began}")
+        pairs = self._forwarded_parameters(request, path)
         target = f"{path}?{'&'.join(pairs)}"
         if path == "snapshot" and request.method == "PUT":
             # Stream the snapshot, because it may be larger than the agent's memory.
@@ -90,12 +84,33 @@ class Relay:
                 request.method, target, body, token=token, repeatable=repeatable
             )
             return _response(reply)
+        return await self._read(request, path, pairs, token)
+
+    def _forwarded_parameters(self, request: web.Request, path: str) -> list[str]:
+        """Returns the query parameters to send to a node, each encoded as `name=value`."""
+        pairs = request.rel_url.raw_query_string.split("&")
+        pairs = [pair for pair in pairs if pair and _name(pair) not in ("token", "wait", "host")]
+        executes_query = path.startswith("query/") and path.endswith("/execute")
+        if path in _ABOUT_HOST or executes_query or "near" in request.query:
+            pairs.append(f"host={quote(self._host.identity.name, safe='')}")
+        if path == "event/list":
+            pairs.append(f"after={self._host.sync.began}")
+        return pairs
+
+    async def _read(
+        self, request: web.Request, path: str, pairs: list[str], token: str
+    ) -> web.Response:
+        """Forwards a GET request. If it accepts stale data, its answer is cached for outages."""
+        query = request.query
         wait_s = wait_s_of(query.get("wait", ""))
-        wait_s *= query.get("index", "") not in ("", "0")
-        lag_s, kept_s = (0, 0) if "consistent" in query else ages_s_max(self._host, request)
+        is_blocking = query.get("index", "") not in ("", "0")
+        if not is_blocking:
+            wait_s = 0.0
+        lag_s = kept_s = 0.0
         if "consistent" not in query:
+            lag_s, kept_s = ages_s_max(self._host, request)
             pairs = [pair for pair in pairs if _name(pair) not in ("stale", "max_stale")]
-            target = f"{path}?{'&'.join([*pairs, *staleness(lag_s)])}"
+        target = f"{path}?{'&'.join([*pairs, *staleness(lag_s)])}"
         if not kept_s:
             reply = await self._nodes.ask(
                 "GET", target, token=token, repeatable=True, wait_s=wait_s

@@ -104,7 +104,7 @@ MUTATIONS = [
     Mutation(
         "agents-in-an-outage-keep-their-refusal",
         "coordinator/agent/nodes.py",
-        "if rounds and refusal:",
+        "if refusal and attempts.tried_all_nodes:",
         "if False:",
         OVERRULED,
     ),

@@ -89,25 +89,38 @@ def _invalid(reason: str) -> ConsulError:
 
 
 def _kind(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
+    """Returns the stored fields that depend on the kind of a check. Raises ConsulError."""
+    _refuse_unsupported_kinds(check)
+    is_probe = bool(check.http or check.tcp or check.grpc)
+    is_alias = bool(check.alias_service or check.alias_node)
+    has_interval, has_ttl = check.interval > 0, check.ttl > 0
+    if has_interval and has_ttl:
+        raise _invalid("Interval and TTL cannot both be specified")
+    if is_probe:
+        if not has_interval:
+            raise _invalid("Interval must be > 0 for Script, HTTP, or TCP checks")
+        if is_alias:
+            raise _invalid("Interval must not be set for Alias checks")
+        return _probe(check, origin, limits)
+    if is_alias:
+        if has_ttl:
+            raise _invalid("TTL must not be set for Alias checks")
+        node = (check.alias_node or origin.node).lower()
+        id = check.alias_service and full_id(check.alias_service, node)
+        return {"kind": ALIAS, "node": node, "id": id}
+    return _ttl(check, origin, limits)
+
+
+def _refuse_unsupported_kinds(check: Check) -> None:
     if check.args or check.script_args or check.script or check.docker_container_id:
         raise ConsulError(
             500, "Scripts are disabled on this agent: use an HTTP, TCP, gRPC or TTL check"
         )
     if check.udp or check.h2ping or check.os_service:
         raise _invalid("only HTTP, TCP, gRPC, TTL and alias checks are supported")
-    probes, aliases = check.http or check.tcp or check.grpc, check.alias_service or check.alias_node
-    if check.interval > 0 and check.ttl > 0:
-        raise _invalid("Interval and TTL cannot both be specified")
-    if probes and check.interval <= 0:
-        raise _invalid("Interval must be > 0 for Script, HTTP, or TCP checks")
-    if aliases and (probes or check.ttl > 0):
-        raise _invalid(f"{'Interval' if probes else 'TTL'} must not be set for Alias checks")
-    if aliases:
-        node = (check.alias_node or origin.node).lower()
-        id = check.alias_service and full_id(check.alias_service, node)
-        return {"kind": ALIAS, "node": node, "id": id}
-    if probes:
-        return _probe(check, origin, limits)
+
+
+def _ttl(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
     if check.ttl <= 0:
         raise _invalid("TTL must be > 0 for TTL checks")
     most = min(limits.session_ttl_ms_max, DAY_MS)
