@@ -276,7 +276,8 @@ class Checks:
                 if result := verdict(await self._run(running), running.counter, startup):
                     self.report(running, result)
                 elif not startup.planned:
-                    # The run was counted, so from now on the thresholds decide when a restored result ends.
+                    # This run counts towards the check's success and failure thresholds. From now on they decide when a
+                    # restored result is replaced, so cancel its expiry.
                     self._plan_expiry(running, math.inf)
             now = self._loop.time()
             await asyncio.sleep(startup.plan(began, now, now + running.plan.interval_s) - now)

@@ -55,7 +55,7 @@ ATTEMPT_S = 1.0
 PATIENCE_S = 1.5
 """How long a query waits for the nodes before it gets a cached answer. Resolvers give up after 2 s (RFC 8767)."""
 SILENT_S = 10.0
-"""After all nodes have timed out, cached answers are served without waiting for this long, or until a node replies."""
+"""For how long cached answers are served immediately after all nodes have timed out. Any reply ends this period."""
 QUESTIONS_MAX = 256
 """The maximum number of concurrent lookups. Further queries get a cached answer, or else SERVFAIL."""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024

@@ -56,7 +56,7 @@ class Folder:
             raise ConfigError(f"{file} has no UUID: delete it") from None
 
     def registry(self) -> Registry:
-        """Returns what was registered through the API. Raises ConfigError."""
+        """Returns the services and checks that were registered through the API. Raises ConfigError."""
         try:
             content = self._registry.read_bytes()
             found = msgspec.json.decode(content, type=Registry, dec_hook=lambda _, n: Duration(n))

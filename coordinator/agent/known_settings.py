@@ -127,8 +127,8 @@ GROUPS = (
     Group(HARMLESS, "enable_debug enable_syslog log_file log_rotate_bytes log_rotate_duration log_rotate_max_files "
           "pid_file syslog_facility telemetry",
           "the log goes to standard error, and [metrics](consul.md#metrics) are scraped, not pushed"),
-    Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the nodes serve the dashboard"),
-    Group(HARMLESS, "disable_host_node_id", "without `node_id`, the id is random, and kept in `data_dir`"),
+    Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the agent has no web UI; the nodes serve the dashboard"),
+    Group(HARMLESS, "disable_host_node_id", "without `node_id`, the host's id is random, and kept in `data_dir`"),
     Group(HARMLESS, "disable_http_unprintable_char_filter disable_kv_key_validation",
           "a key that can't be stored gets an error"),
     Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "

@@ -104,7 +104,7 @@ class Registry(msgspec.Struct):
         return [check for check in self.checks.values() if check.service_id == id]
 
     def subject_of(self, check: LocalCheck, host_address: str) -> tuple[object, ...]:
-        """Returns what a check's result is about, which is the host or one run of a service."""
+        """Returns values that identify what a check examines: the host, or one run of a service's program."""
         if check.service_id == HOST:
             return (host_address,)
         given = self.services[check.service_id].definition

@@ -208,7 +208,7 @@ class Sync:
             self.accounts_changed_at_s = asyncio.get_running_loop().time()
         self.beaten.set()
         self.datacenter, self._leader = pulse.datacenter, pulse.leader
-        # The revision falls if the cluster is recovered from a backup.
+        # Take the minimum, because the revision falls if the cluster is recovered from a backup.
         self.began = min(self.began or pulse.revision, pulse.revision)
         self._former_beats = max(self._former_beats - 1, 0) if pulse.former else 0
         self._former = [name for name, ended in pulse.former.items() if ended]

@@ -139,7 +139,7 @@ class Answer:
         """The estimated memory of the JSON that is encoded so far, plus the items from which it is made."""
         self.grown: Callable[[Answer], None] = lambda _: None
         """A callback that runs whenever more of the answer has been encoded."""
-        # With an index of 0, clients would ask again without a pause.
+        # The index is at least 1. With an index of 0, clients would ask again without a pause.
         self.index = max(index, 1)
         self.changed = changed or self.index
         self.view = view
@@ -277,7 +277,7 @@ class Queries:
                 self._rest(query)
 
     def since_last_edit(self, look: Look, user: str, catalog: bool) -> Answer:
-        """Calls `look`, and raises the index of a filtered list to the last edit of the user's policies."""
+        """Calls `look`, and raises the index of a filtered list to the revision of the user's last policy change."""
         answer = look()
         if answer.view is not None:
             edited = edited_at(self._node.state, user)

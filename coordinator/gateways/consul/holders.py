@@ -22,7 +22,7 @@ KNOWN_S = 0.1
 
 
 class Holders:
-    """The sessions that an answer shows."""
+    """The sessions that appear in an answer, and that may hold locks."""
 
     def __init__(self, sessions: Iterable[int] | None, *, delayed: bool) -> None:
         """`delayed` says whether the sessions' lock delays apply, as they do for a lock but not for a semaphore.

@@ -1,4 +1,4 @@
-"""`GET snapshot`: our snapshot, as `state.bin` in the archive that Consul's clients expect."""
+"""Serves `GET snapshot`: packs the cluster's snapshot as `state.bin` into the archive that Consul's clients expect."""
 
 from __future__ import annotations
 

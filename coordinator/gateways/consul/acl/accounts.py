@@ -239,7 +239,7 @@ async def give_policies(
 ) -> None:
     """Ensures that a user exists with exactly `roles`, even if the sweep deletes an identity's role meanwhile.
 
-    `SetRoles` describes `note`. Raises RequestError.
+    `note` is a key and value to write together with the roles; see `SetRoles`. Raises RequestError.
     """
     wanted, identities = tuple(sorted(roles)), {r for r in roles if r.startswith(IDENTITY)}
     for attempt in range(1, ATTEMPTS_MAX + 1):

@@ -74,7 +74,7 @@ async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     for name in unused & unused_before:
         while (status := system.consensus_status).applied_index < status.commit_index:
             await slicer.pause()
-        # After a change by somebody else, the account may be in use again.
+        # Stop if somebody else has changed the accounts, because the account may be in use again.
         if system.state.accounts.revision != revision:
             break
         is_user = name.startswith(mapped.TOKEN)

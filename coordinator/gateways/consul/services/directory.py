@@ -167,7 +167,7 @@ class Directory:
         instances: Sequence[Instance],
         records: dict[tuple[str, str], Instance],
     ) -> Iterator[None]:
-        """Like `_find_records`, among the records that were stored at the revision of the instances."""
+        """Runs `_find_records` on `stored`, the node records from the same revision as `instances`."""
         by_id: dict[str, Instance] = {}
         for part in slices(stored):
             by_id.update((record.id, record) for record in part)

@@ -82,7 +82,7 @@ class Draft:
         self.results: dict[str, InstanceState] = {}
         """The new results of TTL checks that must be written, by the name of the check."""
         self.restarted: set[str] = set()
-        """The checks whose stored results no longer count."""
+        """The checks whose stored results must be discarded."""
         self.state = InstanceState() if before is None else before.own_state
         self.removed = False
         self.cause = Cause.DEREGISTERED
@@ -470,8 +470,8 @@ class Editor:
     async def _restate(self, call: Call, machine: str) -> bool:
         """Rewrites the node's record unchanged, if the caller wrote it and has lost rights since.
 
-        The record then counts only with the caller's present rights; see `ownership.must_restate`. Returns whether the
-        record was written.
+        The record's effect is then limited to the caller's present rights; see `ownership.must_restate`. Returns
+        whether the record was written.
         """
         state, user = self._system.node.state, call.node
         if (record := state.get(definition_key(NODES, machine))) is None:

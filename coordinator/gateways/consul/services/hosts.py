@@ -125,7 +125,8 @@ class Hosts:
                 service.tags = list(old.fields.tags)
             maintained = old is not None and old.own.maintained
             draft = node.register(service.service, service)
-            # `old` is None if the service's last token had fewer rights, or is no longer known.
+            # Prefer the stored flag, because `old` is None if the service's last token had fewer rights, or is no
+            # longer known.
             if draft.before is not None and (before := own_of(draft.before)) is not None:
                 maintained = before.maintained
             _follow(node, draft, wanted, maintained)

@@ -283,7 +283,7 @@ def check_of(
 
 
 def entry_of(instance: Instance, record: Instance | None, datacenter: str) -> ServiceEntry:
-    """Returns an instance with its node and all checks that count for it."""
+    """Returns an instance with its node and all checks that affect its health."""
     own = own_of(instance)
     node = node_of(instance, own, record, datacenter)
     checks = node_checks(node.node, record) + checks_of(instance, own)
