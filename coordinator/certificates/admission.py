@@ -40,7 +40,7 @@ class Revoked(str):
 
 @dataclass
 class _Use:
-    """The connections that rely on an authority."""
+    """The open connections that have a given CA in their chain, and the time of the latest such handshake."""
 
     last_s: float = 0.0
     connections: WeakSet[Connection] = field(default_factory=WeakSet)
@@ -51,7 +51,7 @@ class _Use:
 
 
 class Admission:
-    """Judges peers by one version of the node's files.
+    """Decides which peers are admitted, based on the certificate files as they were at one load.
 
     A *refusal* is the reason, for the log, why a peer is not admitted. An empty string means that it is admitted.
     """
@@ -59,7 +59,7 @@ class Admission:
     def __init__(
         self, contents: Contents, revoked: RevokedByCluster, before: Admission | None = None
     ) -> None:
-        """`before` is the admission by the previous files, which knows the authorities that are in use."""
+        """`before` is the `Admission` of the previously loaded files. Its record of the CAs in use is carried over."""
         self._authorities = contents.certificates.authorities
         self._lists = contents.revocations
         self._revoked = revoked
@@ -68,7 +68,7 @@ class Admission:
         )
 
     def _uses_under(self, new: Authorities) -> dict[Certificate, _Use]:
-        """Returns the uses of the authorities that a new file still trusts, and of which it brings no new version."""
+        """Returns the usage records of the CAs that a new CA file still trusts, except for CAs that it reissues."""
         if new.certificates == self._authorities.certificates:
             return self._uses
         uses = self._uses.copy()
@@ -92,15 +92,18 @@ class Admission:
 
     @property
     def has_revocations(self) -> bool:
-        """Whether any certificate can be revoked."""
+        """Whether there is anything to check: a revocation list, or a certificate that the cluster has revoked."""
         return bool(self._revoked.ids or self._lists)
 
     def authorities_in_use(self) -> list[Certificate]:
-        """Returns the authorities in the chains of open connections, and of those that began in the last day."""
+        """Returns the CAs in the chains of all connections that are open or were opened in the last 24 hours."""
         return [each for each, use in self._uses.copy().items() if use.goes_on]
 
     def refusal(self, connection: Connection, *, new: bool) -> str:
-        """Judges a connection. Dates count only if it is `new`: an open connection outlasts its certificates."""
+        """Returns why a connection is refused, or an empty string.
+
+        Validity dates are checked only if the connection is `new`, so it stays open when its certificates expire.
+        """
         if not (new or self.has_revocations) or connection.context.verify_mode == ssl.CERT_NONE:
             return ""
         # The methods for chains exist since Python 3.10, but are public only since 3.13.
@@ -121,7 +124,8 @@ class Admission:
             if self.has_revocations:
                 above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
                 if above and not above[-1].is_root:
-                    # The links between the anchor and the signer of a revocation list may be missing in the file.
+                    # The CA file may lack the certificates between the trust anchor and the signer of a CRL, so also
+                    # use the certificates that the peer sent.
                     sent = _parsed(inner.get_unverified_chain()[1:LENGTH_MAX])
                     above = self._extended_by_peer(above, sent)
                 if refusal := self._revocation(above):
@@ -134,7 +138,7 @@ class Admission:
 
     def _extended_by_peer(self, chain: Chain, sent: Chain) -> list[Certificate]:
         """Returns a chain followed by the authorities above its anchor, from the file or from what the peer sent."""
-        # Considering one of the peer's certificates for each name limits the number of signatures to verify.
+        # Keeping only one of the peer's certificates per subject limits the number of signatures to verify.
         by_name = {each.subject: each for each in reversed(sent)}
         known = [*self._authorities.certificates, *by_name.values()]
         return replace(self._authorities, certificates=known).extended(chain)
@@ -142,9 +146,10 @@ class Admission:
     def refusal_of_shown(
         self, shown: Chain, *, dates: bool, connection: Connection | None = None
     ) -> str:
-        """Judges the certificates that a peer has sent, if it is not known which chain OpenSSL made of them.
+        """Like `refusal`, but checks the certificates as the peer sent them, when no verified chain is available.
 
-        `dates` is for a new connection of a client: its dates and purposes are then checked besides the revocations.
+        Revocations are always checked. Set `dates` for a new client connection, to check validity dates and purposes
+        too.
         """
         if not shown:
             return "its certificates can't be read"
@@ -185,7 +190,7 @@ class Admission:
         return self._lists.include(authority) or self._revoked.include_issuer(authority)
 
     def _is_reissued(self, authority: Certificate) -> bool:
-        """Returns whether the file has a usable successor with the same key, from the same issuer."""
+        """Returns whether the CA file has a valid, unrevoked reissue of a CA, with the same key and issuer."""
         return any(
             each.is_version_of(authority)
             and each.issuer == authority.issuer
@@ -212,5 +217,5 @@ def _parse(der: bytes) -> Certificate:
 
 
 def _parsed(chain: Sequence[Any]) -> list[Certificate]:
-    """Reads certificates of the module `_ssl`. Raises ValueError."""
+    """Parses the certificate objects that the module `_ssl` returns. Raises ValueError."""
     return [_parse(each.public_bytes(_ssl.ENCODING_DER)) for each in chain]

@@ -21,7 +21,7 @@ SIGNATURES_CACHED_MAX = 256
 
 
 class Contents:
-    """What the files held at one moment."""
+    """The contents of a node's certificate, key and CA files at one moment."""
 
     def __init__(
         self, certificate: Path, key: Path, authorities: Path | None, purposes: Sequence[Purpose]
@@ -35,7 +35,8 @@ class Contents:
             self.revocations = parse_revocations(self.authorities_pem, authorities)
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
-        # On the client port, a root's constraints may be what keeps an intermediate from naming any user.
+        # On the client port, verify chains up to their root: the root's constraints may be all that prevents an
+        # intermediate CA from issuing certificates for arbitrary users.
         if "client" not in purposes:
             trusted = replace(trusted, up_to_roots=True)
         self.certificates = Certificates(own, certificate, trusted, authorities, purposes)
@@ -53,7 +54,7 @@ class Contents:
 
 
 def read_revocations(authorities: Path) -> Revocations:
-    """Reads only the lists in a file of authorities. Raises ConfigError."""
+    """Reads only the revocation lists of a CA file. Raises ConfigError."""
     return parse_revocations(_read(authorities), authorities)
 
 

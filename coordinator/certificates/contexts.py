@@ -22,15 +22,20 @@ _DESCRIPTORS = Path("/proc/self/fd")
 
 
 def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
-    """Returns a context that presents a certificate, and requires one if there are authorities. Raises ConfigError."""
+    """Returns a TLS context that presents the node's certificate. Raises ConfigError.
+
+    If there is a CA file, the context requires a certificate from the peer.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # For TLS 1.2 what RFC 9113, section 9.2.2, leaves: forward secrecy and authenticated encryption.
+    # Allow only the TLS 1.2 ciphers that RFC 9113, section 9.2.2, permits: they have forward secrecy and authenticated
+    # encryption.
     context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if server:
-        # Tickets take a sixth of a handshake's time, and are useless after a restart, when most clients connect.
-        # TLS 1.3 then keeps no sessions. Python can't turn off the cache of TLS 1.2, whose clients may still resume.
+        # Send no session tickets: they take a sixth of a handshake's time, and are useless after a restart, when most
+        # clients connect. TLS 1.3 then keeps no sessions. TLS 1.2 clients may still resume, because Python can't turn
+        # off the session cache.
         context.num_tickets = 0
     _load_certificate(context, contents.certificate_file, contents)
     if contents.authorities_file is not None:
@@ -46,17 +51,17 @@ def check_pair(contents: Contents) -> None:
 
 
 def _prepare_chain(context: ssl.SSLContext, chain: bytes, contents: Contents) -> None:
-    """Saves OpenSSL from building and verifying the chain of a single certificate in every handshake."""
-    # Without a temporary file, handshakes are merely slower.
+    """Loads the node's complete chain, so that OpenSSL need not build and verify the chain in every handshake."""
+    # If no temporary file can be created, handshakes are merely slower.
     with contextlib.suppress(OSError), _as_file(chain) as file:
         _load_certificate(context, file, contents)
 
 
 def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Contents) -> None:
-    """Lets a context present a certificate. Raises ConfigError."""
+    """Loads a certificate and the node's key into a context. Raises ConfigError."""
     key = contents.key_file
     try:
-        # Without a password OpenSSL would ask for that of an encrypted key on the terminal.
+        # The empty password keeps OpenSSL from prompting on the terminal if the key is encrypted.
         context.load_cert_chain(certificate, key, password="")
     except ssl.SSLError as error:
         raise ConfigError(explain_pair(contents, error)) from None
@@ -65,7 +70,7 @@ def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Cont
 
 
 def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Contents) -> None:
-    """Lets a context require a certificate that one of these authorities signed. Raises ConfigError."""
+    """Makes a context require a peer certificate signed by a CA in the file `authorities`. Raises ConfigError."""
     trusted = contents.certificates.authorities
     has_whole_chains = any(
         not each.is_root and each not in trusted.rootless for each in trusted.certificates

@@ -1,4 +1,4 @@
-"""Keeps a node's files for TLS in use: reads changed ones again, and warns of their faults and their expiry."""
+"""Reloads a node's TLS files when they change, and logs warnings if they are faulty or about to expire."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ log = structlog.get_logger()
 
 
 class Renewable(Generic[T]):
-    """An object that is made from files, and made again when one of them changes."""
+    """Holds an object built from certificate files, such as a TLS context, and rebuilds it when a file changes."""
 
     admission: Admission
 
@@ -49,7 +49,8 @@ class Renewable(Generic[T]):
     ) -> None:
         """`files` are a certificate, its key, and an optional CA file. Raises ConfigError if they can't be loaded.
 
-        The log warns before they expire, if they are unfit for `purposes`, and if the certificate does not name `host`.
+        A warning is logged if the certificates expire soon or don't allow `purposes`, and if the node's certificate
+        does not name `host`.
         """
         self._host = host
         self._for_clients = "client" not in purposes
@@ -66,7 +67,7 @@ class Renewable(Generic[T]):
 
     @property
     def validities(self) -> list[Validity]:
-        """The status of the certificate in use, followed by that of the CA file if there is one."""
+        """The status of the certificate in use, followed by the status of the CA file if there is one."""
         certificates = self.contents.certificates
         own = replace(
             self._of_own,
@@ -97,7 +98,7 @@ class Renewable(Generic[T]):
                 return False
             try:
                 self._reload()
-            except Exception as error:  # Whatever the cause is, the caller's checks must go on.
+            except Exception as error:  # No error may end the caller's periodic checks.
                 self._add_revocations()
                 if self._reloads.end(str(error) or repr(error)) or force:
                     log.warning(
@@ -124,7 +125,7 @@ class Renewable(Generic[T]):
     def _reload(self) -> None:
         contents = self._read()
         check_pair(contents)
-        # A mistake that the files in use have too is accepted, so that it does not prevent a renewal.
+        # Refuse only new mistakes: a mistake that the current files already have must not block a renewal.
         if (ignored := ignored_content(contents)) and not ignored_content(self.contents):
             raise ConfigError(ignored)
         admission = Admission(contents, self._revoked, self.admission)
@@ -145,7 +146,7 @@ class Renewable(Generic[T]):
         if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
             return wrong
         old, new = self.contents.certificates, contents.certificates
-        # Another authority may be unable to name the host: a public one can't name a private address.
+        # A different CA may drop the host, because a public CA can't issue a certificate for a private address.
         same_issuer = old.own and new.own and old.own[0].issuer == new.own[0].issuer
         host = validity_of_chain(new.own, new.authorities, self._host).missing_host
         if same_issuer and host and not self._of_own.missing_host:
@@ -165,7 +166,7 @@ class Renewable(Generic[T]):
 
     def _add_revocations(self) -> None:
         if (file := self.contents.authorities_file) is not None:
-            with contextlib.suppress(Exception):  # The reload has failed, and is reported.
+            with contextlib.suppress(Exception):  # The caller reports the failed reload.
                 self.admission = self.admission.with_lists(read_revocations(file))
 
     @staticmethod
@@ -181,7 +182,7 @@ class Renewable(Generic[T]):
         )
         self.contents, self.admission, self.current = contents, admission, made
         self._warned: dict[tuple[str, float], float] = {}
-        """When the log last warned, by file and date."""
+        """The time of the last expiry warning, by file and expiry date."""
         for file, validity in zip(self._files[::2], self.validities, strict=True):
             if validity.fault:
                 log.warning("new TLS connections will fail", file=file, reason=validity.fault)

@@ -1,4 +1,4 @@
-"""Names the common mistakes in PEM files, which OpenSSL either ignores or reports all alike."""
+"""Diagnoses common mistakes in PEM files, which OpenSSL ignores or reports with one generic error."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from coordinator.certificates.contents import Contents
 
 _DER = re.compile(rb"[\x30\xa0][\x03-\x7f]\x06[\x03-\x0b]|\x02\x01\x00\x02[\x81\x82]")
-"""The start of an algorithm's or a curve's identifier, or of an RSA key. Text has no such bytes."""
+"""Detects DER by bytes that text never has: the start of an algorithm or curve identifier, or of an RSA key."""
 _HTML = re.compile(rb"^[ \t]*<(?:!doctype html|html)\b", re.IGNORECASE | re.MULTILINE)
 _BEGIN = re.compile(rb"^-----BEGIN ([A-Z0-9 ]{1,40})-----", re.MULTILINE)
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")
@@ -21,7 +21,7 @@ _TOO_WEAK = {
 
 
 def ignored_content(contents: Contents) -> str:
-    """Describes content of the CA file that OpenSSL skips, such as a list in DER. Empty if there is none."""
+    """Describes content of the CA file that OpenSSL skips, such as a CRL in DER. Returns "" if there is none."""
     file = contents.authorities_file
     if _DER.search(contents.authorities_pem):
         return (
@@ -57,7 +57,7 @@ def explain_pair(contents: Contents, error: ssl.SSLError) -> str:
     certificate, key, own = contents.certificate_file, contents.key_file, contents.certificates.own
     if error.reason in _TOO_WEAK:
         return f"can't use the certificate in {certificate}: {_TOO_WEAK[error.reason]}"
-    # The latter two mean a key of another algorithm.
+    # The last two reasons mean that the key and the certificate use different algorithms.
     if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
         if own and own[0].is_authority and not all(each.is_authority for each in own):
             return f"{certificate} begins with the authority {own[0].name[:64]!r}: put the node's certificate first"
@@ -80,7 +80,7 @@ def explain_pair(contents: Contents, error: ssl.SSLError) -> str:
 
 
 def explain_authorities(contents: Contents, file: Path) -> str:
-    """Returns why OpenSSL did not load the file of authorities."""
+    """Returns why OpenSSL did not load the CA file."""
     if known := broken_block(contents.authorities_pem, file) or ignored_content(contents):
         return known
     if contents.certificates.authorities.certificates:

@@ -27,7 +27,7 @@ def member_uri(name: str) -> str:
 def members_in(certificate: Any) -> tuple[str, ...]:
     """Returns the names of the members in a certificate, usually one or none.
 
-    `certificate`: as returned by `SSLSocket.getpeercert`.
+    `certificate` is a result of `SSLSocket.getpeercert`.
     """
     found = (certificate or {}).get("subjectAltName", ())
     names = (value.removeprefix(MEMBER_URI) for kind, value in found if _is_member(kind, value))
@@ -39,7 +39,7 @@ def _is_member(kind: str, value: str) -> bool:
 
 
 def check_host(host: str) -> None:
-    """Raises ValueError, with a sentence, if a certificate can't be made for a host."""
+    """Raises ValueError, with a message for the user, if `host` is not valid in a certificate."""
     try:
         ipaddress.ip_address(host)
         return

@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
 LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----\s*", re.DOTALL)
 FILES_CACHED_MAX = 2
-"""The CA files for clients and for members are cached, as a failing reload reads their long lists repeatedly."""
+"""The cache holds the clients' and the members' CA file, so that retries of a failed reload don't parse long CRLs."""
 
 
 class Revocations:
-    """The lists of all authorities in a file."""
+    """The serial numbers on all CRLs in a CA file, by issuer."""
 
     def __init__(self, lists: Iterable[x509.CertificateRevocationList] = ()) -> None:
         self._serials: dict[Name, set[int]] = {}
@@ -46,7 +46,7 @@ class Revocations:
         return authority.subject in self._serials
 
     def joined(self, other: Revocations) -> Revocations:
-        """Returns the entries of both, or `self` if `other` adds none."""
+        """Returns the union of `self` and `other`, or `self` if `other` adds none."""
         more = {
             issuer: serials | known
             for issuer, serials in other._serials.items()
@@ -65,7 +65,7 @@ class Revocations:
 
 @lru_cache(FILES_CACHED_MAX)
 def parse_revocations(content: bytes, authorities: Path) -> Revocations:
-    """Reads the lists in the content of a file of authorities. Raises ConfigError."""
+    """Parses the CRLs in `content`, which was read from the CA file `authorities`. Raises ConfigError."""
     found = LIST.findall(content)
     if not found:
         return Revocations()
@@ -85,10 +85,10 @@ def parse_revocations(content: bytes, authorities: Path) -> Revocations:
 
 
 def has_signed(issuer: x509.Certificate, listed: x509.CertificateRevocationList) -> bool:
-    """Returns whether a list is that of an authority."""
+    """Returns whether the CA `issuer` has signed the CRL `listed`."""
     if parse_name(issuer.subject.public_bytes()) != parse_name(listed.issuer.public_bytes()):
         return False
     try:
-        return listed.is_signature_valid(issuer.public_key())  # type: ignore[arg-type]  # others raise TypeError
+        return listed.is_signature_valid(issuer.public_key())  # type: ignore[arg-type] # TypeError is caught
     except TypeError:
         return False

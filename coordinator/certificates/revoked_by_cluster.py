@@ -14,22 +14,22 @@ from coordinator_common.x509 import Certificate
 
 CERTIFICATES_CACHED_MAX = 4_096
 FILE = "revoked.json"
-"""In the data folder: the value of each key, by the id of its certificate."""
+"""The file in the data folder that maps each revoked certificate's id to the value stored for it in the cluster."""
 
 
 class RevokedByCluster:
-    """Shared by the encryption of clients and that of members."""
+    """The ids of the revoked certificates. One instance serves both client and member connections."""
 
     def __init__(self) -> None:
         self.ids: frozenset[str] = frozenset()
         self._callbacks: list[Callable[[], None]] = []
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Has a function called whenever more certificates are revoked."""
+        """Registers a function to call whenever more certificates are revoked."""
         self._callbacks.append(callback)
 
     def update(self, ids: Collection[str]) -> None:
-        """Sets all that are revoked."""
+        """Replaces the set of revoked ids, and runs the callbacks if any id is new."""
         before, self.ids = self.ids, frozenset(ids)
         if not self.ids <= before:
             for callback in self._callbacks:
@@ -60,5 +60,5 @@ def read_remembered(data_dir: Path) -> dict[str, str]:
 
 
 def remember(data_dir: Path, revoked: Mapping[str, str]) -> None:
-    """Replaces what `read_remembered` returns. Raises OSError."""
+    """Stores the revocations in a data folder, replacing the previous file. Raises OSError."""
     private.replace(data_dir / FILE, msgspec.json.encode(revoked))

@@ -22,7 +22,7 @@ AUTHORITIES_MAX = 32
 DAY_S = 86_400
 WARN_S_MAX = 30 * DAY_S
 WARN_SHARE = 0.2
-"""Warnings begin when this share of a certificate's validity is left, but not earlier than `WARN_S_MAX`."""
+"""Warnings begin when this fraction of the validity period is left, but at most `WARN_S_MAX` before the expiry."""
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Validity:
     missing_host: str = ""
     """A host that the certificate should name, but does not."""
     authorities: tuple[str, ...] = ()
-    """The labels of the authorities in a CA file, or of those that have signed a chain. The oldest comes first."""
+    """The labels of the CAs in a CA file or, for a node's certificate, of the CAs that signed it, oldest first."""
     id: str = ""
     """The `Certificate.id` of the first certificate of a chain."""
     revoked: bool = False
@@ -50,7 +50,7 @@ class Validity:
     """`ExamineResponse` in cluster.proto describes the fields from `revoked` on."""
 
     def limited_by(self, authorities: Iterable[Certificate]) -> Validity:
-        """Returns a copy whose dates are those of the authority that expires first, if it expires before the file."""
+        """Returns a copy that expires with the earliest-expiring of `authorities`, unless `self` expires sooner."""
         dates = [(*_times(each), each.name[:64] or "authority") for each in authorities]
         dates.append((self.expires_s, self.warn_s, self.expiring_authority))
         expires_s, warn_s, name = min(dates)
@@ -58,7 +58,7 @@ class Validity:
 
 
 def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> Validity:
-    """Describes a node's certificate. Its expiry is the earliest in its chain, whichever file has that link."""
+    """Describes a node's certificate. The expiry is the earliest in its chain, including CAs from the CA file."""
     if not own:
         return Validity()
     chain = authorities.extended(authorities.chain_of(own))
@@ -77,7 +77,9 @@ def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> V
 
 
 def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validity:
-    """Describes a CA file. Its expiry is that of the first authority in use, and at the latest that of its last one.
+    """Describes a CA file.
+
+    The reported expiry is the earliest among the CAs in use. If no CA is in use, it is the latest expiry in the file.
 
     The authorities above the node's `own` certificate count as in use, and so does the newest version of each valid
     intermediate. If no intermediate is valid, the one that expires last counts. Other authorities don't count, because
@@ -92,7 +94,7 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
     parents = _signers(intermediates, authorities)
     if replace(authorities, certificates=[*roots, *intermediates]).rootless:
-        # The missing link may lead to any of the roots.
+        # An intermediate's issuer is not in the file, so any of the roots may be above that intermediate.
         parents += roots
     return Validity(
         authorities=_labels(authorities.certificates),
@@ -102,7 +104,7 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
 
 
 def _signers(signed: Chain, authorities: Authorities) -> list[Certificate]:
-    """Returns the authorities that have signed one of some certificates."""
+    """Returns the authorities that have signed any certificate in `signed`."""
     return [
         each
         for each in authorities.certificates
@@ -123,11 +125,12 @@ def label_of(authority: x509.Certificate) -> str:
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Returns whether an authority has signed a certificate itself."""
+    """Returns whether an authority is the direct issuer of a certificate, by verifying the signature."""
     from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
     from cryptography.hazmat.primitives.asymmetric import dsa, ec, ed448, ed25519, padding, rsa
 
-    # Unlike OpenSSL, `verify_directly_issued_by` demands that both names have the same encoding.
+    # Avoid `verify_directly_issued_by` where possible: unlike OpenSSL, it requires that the issuer's name is encoded
+    # identically in both certificates.
     with contextlib.suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         issuer, subject = certificate.issuer.public_bytes(), authority.subject.public_bytes()
         if parse_name(issuer) != parse_name(subject):
