@@ -11,16 +11,16 @@ from collections.abc import Callable
 from coordinator.tools.bridge.registry import MALFORMED, OURS, Refused, Registry, Unavailable
 
 CACHE_S = 35.0
-"""Eureka's lists may lack the copies of the last 30 seconds."""
+"""The minimum duration of the cleanup. Eureka caches its lists, so they may lack copies from the last 30 seconds."""
 RETRY_S = 600.0
-"""How long the process tries, while the registry is down."""
+"""How long the process keeps retrying while the registry is down."""
 
 
 class Cleaner:
-    """The process. It waits until this one has ended, in whatever way."""
+    """A child process that calls `work` when the bridge's process exits, for whatever reason."""
 
     def __init__(self, work: Callable[[], None]) -> None:
-        """Forks, so no event loop and no thread may run yet."""
+        """Forks the child. Call this before starting any event loop or thread."""
         ended, alive = os.pipe()
         self.pid = os.fork()
         if self.pid:
@@ -28,7 +28,7 @@ class Cleaner:
             return
         try:
             os.close(alive)
-            # Ctrl-C does not reach it, and whoever reads the output of the bridge does not wait for it.
+            # Detach the child, so that it gets no Ctrl-C and does not keep the bridge's output pipes open.
             os.setsid()
             for stream in range(3):
                 os.dup2(os.open(os.devnull, os.O_RDWR), stream)
@@ -38,7 +38,7 @@ class Cleaner:
             os._exit(0)
 
     def dismiss(self) -> None:
-        """Ends the process, when the bridge has ended in order."""
+        """Kills the child, which is not needed after a clean shutdown of the bridge."""
         os.kill(self.pid, signal.SIGKILL)
         os.waitpid(self.pid, 0)
 

@@ -34,7 +34,7 @@ NAME = re.compile(r"[a-z0-9-]{1,32}")
 
 
 class Access(NamedTuple):
-    """How a side is reached."""
+    """The connection settings for one of the bridge's two registries."""
 
     name: str
     servers: list[Server]
@@ -42,7 +42,7 @@ class Access(NamedTuple):
 
 
 def options(system: str) -> Callable[[Command], Command]:
-    """Returns what adds the options that both commands have."""
+    """Returns a decorator that adds the options that both commands have."""
 
     def add(command: Command) -> Command:
         command = tls_options(system)(command)
@@ -51,7 +51,8 @@ def options(system: str) -> Callable[[Command], Command]:
             default=system.lower(),
             show_default=True,
             callback=_check_name,
-            help=f"Names the {system} in the copies of its instances. Each {system} of one cluster needs its own.",
+            help=f"A name for this {system}, which is recorded in the copies of its instances. "
+            f"Each {system} that is bridged to the same cluster needs a different name.",
         )(command)
         return click.option(
             "--ttl",
@@ -59,7 +60,8 @@ def options(system: str) -> Callable[[Command], Command]:
             type=click.IntRange(3, 3600),
             default=15,
             show_default=True,
-            help="Seconds for which copies outlast the bridge. It renews each copy three times within them.",
+            help="Time to live of copied instances, in seconds: they expire this long after the bridge stops. The "
+            "bridge renews each copy three times per TTL.",
         )(command)
 
     return add
@@ -73,28 +75,33 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
 
 @click.command("bridge-consul", short_help="Shares instances with a running Consul, both ways.")
 @click.option(
-    "--from", "source", required=True, help="HTTP addresses of Consul's agents, host:port,..."
+    "--from", "source", required=True, help="HTTP addresses of Consul's agents, as host:port,..."
 )
-@click.option("--to", "target", required=True, help="The `consul_address` of nodes, host:port,...")
+@click.option(
+    "--to",
+    "target",
+    required=True,
+    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+)
 @click.option(
     "--consul-token",
     default="",
     envvar="CONSUL_HTTP_TOKEN",
-    help="A token that may read all nodes, and write all services.  [default: $CONSUL_HTTP_TOKEN]",
+    help="A Consul ACL token that may read all nodes, and write all services.  [default: $CONSUL_HTTP_TOKEN]",
 )
 @click.option(
     "--token",
     default="",
     envvar="COORDINATOR_TOKEN",
-    help="With authentication on, a token from `coordctl token`.  [default: $COORDINATOR_TOKEN]",
+    help="A token from `coordctl token`, if Coordinator has authentication on.  [default: $COORDINATOR_TOKEN]",
 )
 @options("Consul")
 def bridge_consul(
     source: str, target: str, consul_token: str, token: str, name: str, ttl_s: int, **files: Any
 ) -> None:
-    """Shows the instances of a running Consul in Coordinator, and the reverse, until it is interrupted.
+    """Mirrors service instances between a running Consul and Coordinator, both ways, until interrupted.
 
-    It exits with 1 if, at that time, a side can't be read or refuses an instance.
+    The exit code is 1 if, when the bridge stops, either registry is unreadable or is refusing an instance.
     """
 
     def with_token(secret: str) -> Callable[[str, str], Server]:
@@ -118,26 +125,27 @@ def bridge_consul(
     "--from",
     "source",
     required=True,
-    help="Eureka's servers: host:port,... or URLs as in `defaultZone`. The default path is /eureka.",
+    help="Addresses of the Eureka servers, as host:port,... or as URLs like in Eureka's `defaultZone`. The default "
+    "path is /eureka.",
 )
 @click.option(
     "--to",
     "target",
     required=True,
-    help="The client ports or `eureka_address` of nodes, written as for --from.",
+    help="The client address or `eureka_address` of one or more Coordinator nodes, in the same format as --from.",
 )
 @click.option(
     "--eureka-user",
     metavar="NAME",
     envvar="EUREKA_USER",
-    help="A user of the Eureka, whose password is in $EUREKA_PASSWORD.  [default: $EUREKA_USER]",
+    help="User name for Eureka. The password is read from $EUREKA_PASSWORD.  [default: $EUREKA_USER]",
 )
 @click.option(
     "--user",
     metavar="NAME",
     envvar="COORDINATOR_USER",
-    help="With authentication on, a user whose password is in $COORDINATOR_PASSWORD.  "
-    "[default: $COORDINATOR_USER, or that of the certificate]",
+    help="User name for Coordinator, if authentication is on. The password is read from $COORDINATOR_PASSWORD. "
+    "[default: $COORDINATOR_USER, or the user in the client certificate]",
 )
 @options("Eureka")
 def bridge_eureka(
@@ -149,9 +157,9 @@ def bridge_eureka(
     ttl_s: int,
     **files: Any,
 ) -> None:
-    """Shows the instances of a running Eureka in Coordinator, and the reverse, until it is interrupted.
+    """Mirrors service instances between a running Eureka and Coordinator, both ways, until interrupted.
 
-    It exits with 1 if, at that time, a side can't be read or refuses an instance.
+    The exit code is 1 if, when the bridge stops, either registry is unreadable or is refusing an instance.
     """
 
     def with_user(user: str | None, variable: str) -> Callable[[str, str], Server]:
@@ -171,10 +179,10 @@ def bridge_eureka(
 def access(
     name: str, option: str, text: str, tls: Tls, server: Callable[[str, str], Server]
 ) -> Access:
-    """Returns a side. Raises click.UsageError.
+    """Parses the value of --from or --to into connection settings. Raises click.UsageError.
 
-    `text`: addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or if
-    `tls` is not empty. `server` gets each URL, and the `user:password` that it had.
+    `text` holds addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or
+    if `tls` is not empty. `server` is called with each URL and the `user:password` that was split off it.
     """
     given = [each.strip() for each in text.split(",")]
     encrypted = tls != Tls() or any(each.startswith("https://") for each in given)
@@ -187,7 +195,7 @@ def access(
         try:
             split_address(address)
         except ValueError as error:
-            # A comma in a password would have the message show a part of it.
+            # Don't quote the address: if a password contains a comma, the error would reveal part of the password.
             why = (
                 "give host:port or a URL; write a comma in a password as %2C"
                 if "@" in text
@@ -203,7 +211,7 @@ def access(
 
 
 def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -> None:
-    """Runs a bridge until a signal stops it; exits with 1 if it has left something undone."""
+    """Runs a bridge until a signal stops it; exits with 1 if any problem is unresolved at that time."""
     if {each.url for each in theirs.servers} & {each.url for each in ours.servers}:
         raise click.UsageError("--from and --to have the same address")
 
@@ -249,7 +257,7 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
 
 
 def say(text: str) -> None:
-    """Prints a line, which may contain whatever a registry has sent."""
+    """Prints a line to stderr. Control characters are escaped, because the text may come from a registry."""
     # The bridge runs on if its terminal has closed, or the reader of its output has ended.
     try:
         click.echo(visible(text), err=True)

@@ -34,11 +34,11 @@ from coordinator.tools.marks import IMPORTED
 SERVERS = "consul"
 """The service of Consul's servers, which always has instances."""
 REREAD_S = 30.0
-"""An instance is read at least this often: no index tells that the address of its node has changed."""
+"""The maximum time between reads of a service. No index changes when a node's address does, so it must be polled."""
 STATUSES = ("passing", "warning", "critical")
 
 NO_PORTS = 'unknown field "Ports"'
-"""How Consul before 1.22 refuses named ports, and Coordinator before it had them."""
+"""The error with which Consul before 1.22, and older Coordinator releases, refuse named ports."""
 
 META_NAME = re.compile(r"(?!consul-)[A-Za-z0-9_-]{1,128}")
 META_VALUE_SIZE_BYTES_MAX = 512
@@ -51,14 +51,14 @@ class _Service(NamedTuple):
     entries: list[Json]
     """The answer of `health/service`."""
     list_index: str
-    """That of the list of services, which rises with each registration."""
+    """The `X-Consul-Index` of the service list when the entries were read. Each registration raises that index."""
     read_at: float
     failing_since: float = math.inf
-    """Since when it can't be read, although the other services can."""
+    """The time since which reads of this service have failed while other services were readable."""
 
 
 class Consul(Registry):
-    """A real Consul, or our nodes' `consul_address`."""
+    """A registry with Consul's API: a real Consul, or the `consul_address` of Coordinator's nodes."""
 
     def __init__(self, name: str, servers: Servers, ttl_s: int, *, real: bool) -> None:
         self.name = name
@@ -67,9 +67,9 @@ class Consul(Registry):
         self._real = real
         self._services: dict[str, _Service] = {}
         self._imported: dict[tuple[str, str, int], Json] = {}
-        """Bodies for `catalog/deregister`, by service, address and port."""
+        """The `catalog/deregister` request body for each imported instance, by service, address and port."""
         self._mesh: set[str] = set()
-        """The services of the mesh that were named."""
+        """The service-mesh services that have already been reported to the user as not copied."""
         self._takes_ports = True
         """False once this side has refused named ports."""
 
@@ -80,7 +80,7 @@ class Consul(Registry):
         return await self._servers.identify(self.name, "status/peers", parse)
 
     async def read(self) -> list[Instance]:
-        """Reads the lists of services and of checks, and then only the services in which these show a change."""
+        """Reads the lists of services and of checks, and then rereads only the services that may have changed."""
         names, headers = await self._servers.read("catalog/services")
         index, now = headers["X-Consul-Index"], asyncio.get_running_loop().time()
         checks: dict[tuple[str, str], list[Json]] = defaultdict(list)
@@ -108,17 +108,18 @@ class Consul(Registry):
                     raise
                 except (Unavailable, Refused, *MALFORMED) as error:
                     if isinstance(error, Unavailable):
-                        # This fails, too, unless the service is the cause.
+                        # Try another service: if that read raises too, the whole registry is unavailable.
                         await self._entries(SERVERS)
                     unreadable[name] = why_unreadable(error)
                     since = min(now, known.failing_since) if known else now
-                    # A short failure ends no copy, unless the health of its original has changed.
+                    # For one TTL, keep the last known instances, except for any whose health has changed.
                     kept = known.entries if known and now < since + self._ttl_s else []
                     known = _Service([*filter(is_current, kept)], "", now, since)
             services[name] = known
 
         await for_each(names.keys() - {SERVERS}, update)
-        # Older versions have no header for what ACLs hide, and newer ones send none to a caller without a token.
+        # Detect ACL filtering through a service that always exists. Older Consul versions have no header that marks
+        # filtered results, and newer versions don't send it to a caller without a token.
         if SERVERS not in names or not await self._entries(SERVERS):
             raise Unavailable("it hides services or nodes: allow the bridge to read all")
         for name in self._services.keys() - unreadable.keys():
@@ -131,12 +132,12 @@ class Consul(Registry):
         answer = await self._servers.read(f"health/service/{quote(name, safe='')}", refusals)
         entries = list(answer.document)
         for entry in entries:
-            # What is malformed shows here, where it only affects this service.
+            # Parse each entry now, so that a malformed entry fails only this service.
             _instance(entry)
         return entries
 
     async def _require_readable(self, name: str) -> None:
-        """Unlike the lists, this endpoint tells a hidden service from one that is gone."""
+        """Raises Unavailable if ACLs hide a service. In the lists, a hidden service looks like a removed service."""
         try:
             await self._servers.ask("GET", f"agent/health/service/name/{quote(name, safe='')}")
         except Refused as error:
@@ -178,12 +179,13 @@ class Consul(Registry):
         lease = {"CheckID": copy.id, "Name": "Bridge", "TTL": ttl, "Status": _lease_status(copy)}
         checks = [lease | {"DeregisterCriticalServiceAfter": "1m"}]
         if copy.status == "critical":
-            # A check of its own, so that the copy is not deregistered while its original exists.
+            # Report the failure in a second check. If the first check were critical, Consul would deregister the copy
+            # although its original exists.
             failed = {"CheckID": f"{copy.id}:original", "Name": "Health of the original"}
             checks.append(failed | {"TTL": ttl, "Status": "critical"})
         body = {"Name": copy.service, "ID": copy.id, "Meta": copy.metadata, "Checks": checks}
         await self._register({**self.accepted_fields(copy.fields), **body})
-        # A check that exists already has kept its status.
+        # Registering does not change the status of an existing check, so update the status explicitly.
         await self.renew(copy)
 
     async def _register(self, body: Json) -> None:
@@ -204,14 +206,17 @@ class Consul(Registry):
         body = {"Status": _lease_status(copy)}
         await self._servers.ask("PUT", f"agent/check/update/{quote(copy.id, safe='')}", body)
         if (imported := self._imported.pop(_place(copy), None)) is not None:
-            # It would keep the status that it had at the end of the import.
+            # Remove the imported duplicate of this instance, whose status has been frozen since the import ended.
             await self._servers.ask("PUT", "catalog/deregister", imported)
             self.say(
                 f"removed the imported {copy.service}/{imported['ServiceID']}, which a copy replaces"
             )
 
     async def has_expired(self, copy: Instance) -> bool:
-        """A list does not tell such a copy from that of a critical original, which no client misses."""
+        """Treats every critical copy as expired.
+
+        The copy of a critical original looks the same in a list, but dropping it harms no client.
+        """
         return copy.status == "critical"
 
     async def remove(self, copy: Instance) -> None:

@@ -39,23 +39,23 @@ from coordinator_common.service_rules import portable_id
 READ_INTERVAL_S = 1.0
 WRITE_INTERVAL_S = 0.1
 PASS_S = 1.0
-"""After writing for this long, a bridge looks again at what is most urgent."""
+"""The maximum duration of one pass of writes. The bridge then sorts the remaining work by urgency again."""
 HOLD_S = 90.0
-"""How long copies outlast originals that their registry has probably forgotten: three of Eureka's renewals."""
+"""How long copies are kept if their source has probably lost its data. This is three Eureka renewal intervals."""
 MASS_MIN = 10
-"""Losing more than half of the instances at once, and at least this many, counts as forgetting them."""
+"""A registry is assumed to have lost its data if over half of its instances, and at least this many, vanish at once."""
 
 
 class Side:
-    """What a registry had when it was last read."""
+    """The instances of a registry, as of the last read."""
 
     def __init__(self, registry: Registry) -> None:
         self.registry = registry
         self.name = registry.name
         self.instances: list[Instance] | None = None
-        """None until it was read. The same list for as long as there is nothing new to plan."""
+        """The instances, or None before the first read. The list is replaced only after a change or an outage."""
         self.failure = ""
-        """Why it can't be read now."""
+        """Why the last read failed; empty if it succeeded."""
         self.recoveries = 0
         self.read_at = -math.inf
         """When the last successful read began."""
@@ -76,14 +76,14 @@ class Side:
             self.failure, self.read_at = "", began
 
     def problems(self) -> list[str]:
-        """Returns what can't be read now."""
+        """Returns a message for each service or instance that the last read had to skip."""
         lacking = self.registry.unreadable.items()
         return [
             f"{self.name} can't show {name}, which is not copied: {why}" for name, why in lacking
         ]
 
     async def follow(self, say: Say) -> NoReturn:
-        """Reads the registry again and again, and says when that begins to fail and to work."""
+        """Polls the registry, and tells the user when reads start to fail and when they recover."""
         failed, named = False, set[str]()
         while True:
             for name, problem in zip(self.registry.unreadable, self.problems(), strict=True):
@@ -101,26 +101,26 @@ class Side:
 @dataclass
 class _Copy:
     label: str
-    """The original, for messages."""
+    """The name of the original instance, for messages."""
     wanted: Instance
     written: Instance | None = None
     due_at: float = -math.inf
-    """When it is to be renewed, or tried again."""
+    """When the copy's next renewal or retry is due."""
     expires_at: float = -math.inf
-    """When its TTL runs out."""
+    """When the copy's TTL runs out."""
     ends_at: float | None = None
-    """When it is to be removed; None while its original exists."""
+    """When the copy is to be removed; None while its original exists."""
     missed_at: float = math.inf
-    """When it was found gone or expired. It is written again once its original has been seen since."""
+    """When the copy was found missing or expired. It is rewritten once a later read shows its original."""
     elsewhere: bool = False
-    """Whether it was adopted just now from a node, which may not be the one that this bridge writes to."""
+    """Whether the copy was just adopted, and may belong to a different Consul agent than this bridge writes to."""
     refusal: str = ""
     repaired: bool = False
-    """Whether it was said that the copy differed from what had been written."""
+    """Whether the user has been told that the copy was rewritten because it had been altered."""
 
 
 class Direction:
-    """The copies of the instances of one side on the other."""
+    """One direction of a bridge: maintains copies of the source's instances in the target."""
 
     def __init__(self, source: Side, target: Side, ttl_s: int, say: Say) -> None:
         self._source, self._target, self._ttl_s = source, target, ttl_s
@@ -129,15 +129,15 @@ class Direction:
         self._copies: dict[str, _Copy] = {}
         self._planned: list[Instance] | None = None
         self._read_at = -math.inf
-        """When the read began that the copies were last compared with."""
+        """The start time of the source read with which the copies were last compared."""
         self._recoveries = 0
         self._failure = ""
         self._count = -1
         self._complete_at = asyncio.get_running_loop().time()
-        """When no new or changed copy was waiting."""
+        """The last time at which no new or changed copy was waiting to be written."""
         self._delay = ""
         self._malformed: dict[str, str] = {}
-        """The messages about originals that no copy can be made of, by their names."""
+        """An error message for each original that is too malformed to copy, by the original's name."""
 
     def listed(self) -> dict[str, Instance]:
         """Returns the copies that the target lists, whichever bridge has written them, by their ids."""
@@ -146,7 +146,7 @@ class Direction:
 
     async def adopt(self) -> bool:
         """Keeps an earlier bridge's unexpired copies until the source can be read; returns whether there are any."""
-        # Copies may have expired while the source was waited for.
+        # Read the target again: copies may have expired while the bridge was waiting for the source.
         await self._target.read()
         expires_at = self._target.read_at + self._ttl_s
 
@@ -163,7 +163,7 @@ class Direction:
         return bool(self._copies)
 
     def problems(self) -> Iterator[str]:
-        """Yields what is left undone now."""
+        """Yields a message for each unresolved problem."""
         refusals = (copy.refusal for copy in self._copies.values())
         found = (self._failure, self._delay, *self._malformed.values(), *refusals)
         yield from (f"{self._name}: {text}" for text in found if text)
@@ -179,7 +179,7 @@ class Direction:
             try:
                 await self._do_what_is_due(clock)
             except Unavailable as error:
-                # Other copies may succeed in between, which does not make it news.
+                # Don't report a failure that recurs within one TTL, even if other copies succeeded in between.
                 if not self._failure and clock() > failed_at + self._ttl_s:
                     self._say(f"can't write: {error}")
                 self._failure, failed_at = f"can't write: {error}", clock()
@@ -187,18 +187,18 @@ class Direction:
             await asyncio.sleep(WRITE_INTERVAL_S)
 
     async def sweep_leftovers(self) -> NoReturn:
-        """Removes what earlier bridges have left where it would not end by itself."""
+        """Periodically removes the copies that earlier bridges left behind, if the target would not expire them."""
         while True:
             await asyncio.sleep(self._ttl_s / 3)
             try:
                 left = [copy for id, copy in self.listed().items() if id not in self._copies]
                 await self._target.registry.sweep(left)
             except (Unavailable, Refused, *MALFORMED):
-                # They are still listed the next time.
+                # The next round retries, because the copies are still listed.
                 continue
 
     async def leave(self) -> None:
-        """Makes sure that the copies end, unless another bridge keeps them. Raises Unavailable and Refused."""
+        """Makes sure that the copies disappear unless another bridge renews them. Raises Unavailable and Refused."""
         own = {id: copy.wanted for id, copy in self._copies.items()}
         await self._target.registry.sweep((self.listed() | own).values())
 
@@ -225,7 +225,7 @@ class Direction:
             copy.ends_at = now + HOLD_S * forgotten
 
     def _want(self, original: Instance) -> str:
-        """Notes what the copy of an instance is to be, and returns its id."""
+        """Records the desired state of an instance's copy, and returns the copy's id."""
         id = portable_id(f"{self._source.name}:{original}")
         pairs = {name: value for name, value in original.metadata.items() if name != BRIDGED}
         accepted = self._target.registry.accepted(pairs)
@@ -249,7 +249,11 @@ class Direction:
             return copy.ends_at is not None and copy.ends_at <= now
 
         def urgency(copy: _Copy) -> tuple[int, float]:
-            """Changes and copies that would expire; new ones; those that these succeed; other renewals."""
+            """Returns the sort key of a copy.
+
+            Changes and overdue renewals come first, then new copies, then removals, and then other renewals. Removals
+            wait for new copies, because a new copy may replace a removed one.
+            """
             if ended(copy):
                 return 2, 0.0
             if copy.written is None:
@@ -273,7 +277,7 @@ class Direction:
                 else:
                     await self._refresh(copy, listed.get(copy.wanted.id))
             except Unavailable as error:
-                # If this copy is the cause, the others get their turn first.
+                # Postpone this copy, so that it can't block the other copies if it causes the failure.
                 copy.due_at = clock() + 2 * READ_INTERVAL_S
                 if not self._target.failure:
                     copy.refusal = f"can't write {copy.label}: {error}"
@@ -281,7 +285,7 @@ class Direction:
             except (Refused, *MALFORMED) as error:
                 refusal = f"{self._target.name} refuses {copy.label}: {error}"
                 copy.written = None
-            # A side that is down may refuse each copy, which was said once already.
+            # A target that is down may refuse every copy. Its outage has been reported, so don't report each refusal.
             if refusal and not copy.refusal and not self._target.failure:
                 self._say(refusal)
             copy.refusal, copy.due_at, self._failure = refusal, began + self._ttl_s / 3, ""
@@ -311,14 +315,14 @@ class Direction:
                 or copy.written is None
                 or copy.written.status != wanted.status
             ):
-                # A renewal would revive it, or prolong a status that its original no longer has.
+                # Don't renew: that would revive an expired copy, or prolong a status that its original no longer has.
                 copy.missed_at = min(copy.missed_at, began)
                 return
             try:
                 await registry.renew(wanted)
             except Refused:
                 if not copy.elsewhere:
-                    # Another bridge may have removed it, having seen first that its original is gone.
+                    # Don't rewrite the copy yet: another bridge may have removed it because its original is gone.
                     copy.missed_at = min(copy.missed_at, asyncio.get_running_loop().time())
                     return
             else:
@@ -340,9 +344,10 @@ class Direction:
         if copy.missed_at < math.inf:
             return self._is_seen(copy, copy.missed_at)
         if self._read_at < copy.expires_at <= asyncio.get_running_loop().time():
-            # The bridge was held up, and the original may have ended meanwhile.
+            # The bridge stalled until the copy expired. The original may be gone by now, so wait for a new read.
             return False
-        # Another bridge may have written something else. A list may be old, so a copy that it lacks is renewed, too.
+        # Rewrite a copy that another bridge has altered. A copy that is missing from the target's list is only renewed,
+        # because the list may be stale.
         current = copy.written == copy.wanted and (listed is None or _agrees(listed, copy.wanted))
         return not current and self._is_seen(copy)
 
@@ -352,7 +357,7 @@ class Direction:
 
 
 def _agrees(listed: Instance, wanted: Instance) -> bool:
-    """A registry may add fields."""
+    """Returns whether a listed copy equals the wanted copy, ignoring fields that the registry has added."""
     fields = {name: listed.fields.get(name) for name in wanted.fields}
     return replace(listed, fields=fields, node="") == wanted
 
@@ -364,10 +369,10 @@ def _say_of(say: Say, name: str, text: str) -> None:
 async def bridge(
     theirs: Registry, ours: Registry, ttl_s: int, say: Say, stop: asyncio.Event
 ) -> list[str]:
-    """Runs a bridge until `stop` is set; returns what it left undone.
+    """Runs a bridge until `stop` is set; returns messages about the problems that remain.
 
-    Raises Unavailable if a side can't be read at the start, unless there are copies of its instances to keep.
-    Raises Mixed.
+    Raises Unavailable if a side can't be read at the start, unless there are copies of its instances to keep. Raises
+    Mixed if one side's servers belong to several clusters, or if both sides are the same cluster.
     """
     one, other = await asyncio.gather(theirs.identify(), ours.identify())
     if one.is_same(other):

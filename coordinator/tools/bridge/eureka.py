@@ -40,7 +40,7 @@ FIELDS = (
     "secureVipAddress",
 )
 STICKY = {"UP", "OUT_OF_SERVICE"}
-"""A registration does not change one of these statuses to the other."""
+"""Eureka ignores a registration's change from one of these statuses to the other, so `write` goes through DOWN."""
 XML_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 NOT_IN_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
@@ -48,7 +48,7 @@ Json = dict[str, Any]
 
 
 class Eureka(Registry):
-    """A real Eureka, or `/eureka` of our nodes."""
+    """A registry with Eureka's API: a real Eureka, or the path `/eureka` of Coordinator's nodes."""
 
     def __init__(self, name: str, servers: Servers, ttl_s: int, *, real: bool) -> None:
         self.name = name
@@ -71,7 +71,7 @@ class Eureka(Registry):
         return found
 
     def accepted(self, metadata: Mapping[str, str]) -> Mapping[str, str]:
-        """Eureka takes any pair, but then has no valid XML for the clients that ask for that."""
+        """Drops metadata that is invalid in XML. A real Eureka would accept it, and then serve broken XML."""
         return {
             name: value
             for name, value in metadata.items()
@@ -96,7 +96,11 @@ class Eureka(Registry):
         await self._servers.ask("PUT", _path(copy))
 
     async def has_expired(self, copy: Instance) -> bool:
-        """Eureka's self-preservation keeps such copies as they were. Our nodes remove them, or show them as down."""
+        """Returns whether the copy's lease has run out in a real Eureka.
+
+        In self-preservation mode, Eureka keeps listing expired copies unchanged. Coordinator needs no check, because it
+        removes expired copies or shows them as down.
+        """
         if not self._real:
             return False
         answer = await self._servers.ask("GET", _path(copy))
@@ -108,7 +112,10 @@ class Eureka(Registry):
         await self._if_present("DELETE", copy)
 
     async def sweep(self, copies: Collection[Instance]) -> None:
-        """Eureka's self-preservation ends no lease while many are not renewed, as after the end of a bridge."""
+        """Removes the given copies from a real Eureka unless they are renewed within 1.5 renewal intervals.
+
+        When many renewals stop at once, as when a bridge exits, Eureka enters self-preservation and expires no lease.
+        """
         if not self._real:
             return
         leases: dict[str, Json] = {}
@@ -139,7 +146,7 @@ class Eureka(Registry):
             raise refusals[0]
 
     async def _find(self, copy: Instance) -> Json | None:
-        """Unlike lists, this answer does not come from Eureka's cache."""
+        """Returns Eureka's record of a copy, or None. Unlike the lists, this lookup bypasses Eureka's cache."""
         document = await self._if_present("GET", copy)
         return None if document is None else dict(document["instance"])
 
@@ -175,7 +182,7 @@ def _instance(app: str, fields: Json) -> Instance:
 
 
 def _list(value: Any) -> list[Json]:
-    """Old versions write a list of one item as that item."""
+    """Returns a JSON value as a list. Old Eureka versions send a single item without the enclosing list."""
     return [value] if isinstance(value, dict) else value or []
 
 

@@ -17,12 +17,12 @@ from coordinator.tools.cluster_identity import Identity
 from coordinator.tools.marks import BRIDGED
 
 OURS = "coordinator"
-"""The name of our side."""
+"""The name of Coordinator's side of a bridge."""
 CALLS_MAX = 8
-"""Of one task at a time."""
+"""The maximum number of concurrent calls in one `for_each`."""
 
 MALFORMED = (KeyError, TypeError, AttributeError, ValueError)
-"""What an answer causes that is not one of the protocol."""
+"""The exceptions that parsing a malformed response can raise."""
 
 Item = TypeVar("Item")
 Say = Callable[[str], None]
@@ -33,7 +33,7 @@ class Unavailable(CoordinatorError):
 
 
 class Hiding(Unavailable):
-    """A registry says that a list lacks what the bridge may not read."""
+    """A registry reports that it has filtered a list, because the bridge lacks read permissions."""
 
 
 class Mixed(CoordinatorError):
@@ -50,25 +50,25 @@ class Refused(CoordinatorError):
 
 @dataclass(frozen=True)
 class Instance:
-    """An original or a copy."""
+    """A service instance in a registry: either an original, or a copy that a bridge has made."""
 
     service: str
     id: str
     status: str
-    """In the words of the protocol."""
+    """The health status as the protocol spells it, such as `passing` or `UP`."""
     metadata: Mapping[str, str]
     fields: Mapping[str, Any]
-    """All else that is copied, as a registration has it."""
+    """All other copied fields, in the format of a registration request."""
     node: str = ""
-    """Where its id is unique, if not in its service."""
+    """The Consul node within which `id` is unique. Empty if the id is unique within the service."""
 
     @property
     def via(self) -> list[str]:
-        """The registries that it came through; none for an original."""
+        """The names of the registries through which this instance was copied. Empty for an original."""
         return str(self.metadata[BRIDGED]).split(",") if self.metadata.get(BRIDGED) else []
 
     def is_copy_from(self, name: str) -> bool:
-        """Returns whether a bridge has copied it straight from this registry."""
+        """Returns whether a bridge has copied this instance directly from the registry `name`."""
         return self.via[-1:] == [name]
 
     def __str__(self) -> str:
@@ -76,18 +76,18 @@ class Instance:
 
 
 class Registry(ABC):
-    """One side of a bridge. Its methods raise Unavailable, and those for one copy also Refused."""
+    """One side of a bridge. Methods may raise Unavailable; methods that act on one copy may also raise Refused."""
 
     name: str
     forgets = False
-    """Whether it is empty after a restart, until its instances have registered again."""
+    """Whether the registry is empty after a restart, until its instances have registered again."""
     unreadable: Mapping[str, str] = MappingProxyType({})
-    """Why the last read lacks a service or an instance, by its name."""
+    """The services or instances that the last read skipped, as a map from name to reason."""
     say: Say = staticmethod(lambda text: None)
-    """Tells the user what the registry removes or passes over by itself."""
+    """Prints a message for the user, such as when this object removes or skips an instance."""
 
     async def identify(self) -> Identity:
-        """Returns what its servers show of their cluster, as far as they answer. Raises Mixed."""
+        """Returns the cluster identity that the reachable servers report. Raises Mixed."""
         return Identity()
 
     @abstractmethod
@@ -100,7 +100,7 @@ class Registry(ABC):
 
     @abstractmethod
     async def renew(self, copy: Instance) -> None:
-        """Begins the TTL of a copy anew, even of one that has expired. Raises Refused if it has to be written again."""
+        """Restarts the TTL of a copy, even if it has expired. Raises Refused if the copy must be written again."""
 
     async def has_expired(self, copy: Instance) -> bool:
         """Returns whether a copy that is listed may have outlasted its TTL."""
@@ -111,25 +111,25 @@ class Registry(ABC):
         """Removes a copy, if it exists."""
 
     def accepted(self, metadata: Mapping[str, str]) -> Mapping[str, str]:
-        """Returns the pairs that a copy can have here, besides BRIDGED."""
+        """Returns the metadata that this registry accepts in a copy, leaving room for the entry `BRIDGED`."""
         return metadata
 
     def accepted_fields(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Returns the fields that a copy can have here."""
+        """Returns the fields that this registry accepts in a copy."""
         return fields
 
     async def sweep(self, copies: Collection[Instance]) -> None:
-        """Removes those of these copies that no bridge renews, unless they end by themselves here."""
+        """Removes each given copy that no bridge renews. Does nothing if the registry expires copies reliably."""
         return
 
 
 def why_unreadable(error: Exception) -> str:
-    """Describes an error of a registry, or one of MALFORMED."""
+    """Returns a message for a registry's error, or for an exception in `MALFORMED`."""
     return str(error) if isinstance(error, CoordinatorError) else f"it is malformed: {error!r}"
 
 
 async def for_each(items: Iterable[Item], call: Callable[[Item], Awaitable[None]]) -> None:
-    """Makes a call for each item, several at a time. The first error ends all, and is raised."""
+    """Makes a call for each item, several at a time. The first error cancels the other calls, and is raised."""
     left = iter(items)
 
     async def work() -> None:

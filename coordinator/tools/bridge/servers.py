@@ -20,43 +20,50 @@ from coordinator_common.tls import CurrentContext
 
 READ = aiohttp.ClientTimeout(sock_connect=2, sock_read=10)
 WRITE = aiohttp.ClientTimeout(sock_connect=2, sock_read=3)
-"""Short, so that copies are renewed through another server before they expire."""
+"""The write timeout is short, so that copies are renewed through another server before they expire."""
 HIDING = (PARTIAL_VIEW, "X-Consul-Results-Filtered-By-ACLs")
-"""The headers of a list that may be incomplete."""
+"""The response headers that mark a list as possibly incomplete."""
 ITEM_REFUSALS = range(300, 501)
-"""Consul and Eureka answer 500 to much that is wrong with a request, and Consul redirects the paths of odd names."""
+"""The HTTP statuses that count as a refusal of one request, not as an outage.
+
+Consul and Eureka answer many invalid requests with 500, and Consul redirects paths that contain unusual names.
+"""
 
 
 class Server(NamedTuple):
     """A server of a registry."""
 
     url: str
-    """Paths are appended to it. It has no password, as messages show it."""
+    """The base URL for requests. It contains no password, because it appears in messages."""
     headers: Mapping[str, str]
-    """The credentials."""
+    """The request headers that carry the credentials."""
 
 
 class Answer(NamedTuple):
     """A successful response."""
 
     document: Any
-    """The JSON, if the request was a GET."""
+    """The parsed JSON body, or None if the request was not a GET."""
     headers: Mapping[str, str]
 
 
 class Servers:
-    """Asks the same server for as long as it answers: copies in Consul belong to one agent."""
+    """An HTTP client that fails over between the servers of one registry.
+
+    It stays with one server while that server answers, because in Consul a copy belongs to one agent.
+    """
 
     def __init__(self, servers: Sequence[Server], tls: CurrentContext | None) -> None:
-        # aiohttp may send a request twice. All requests of a bridge are idempotent, and none counts as never sent.
+        # aiohttp may send a request twice. That is safe: all requests are idempotent, and the bridge never assumes that
+        # a failed request was not sent.
         self._session = aiohttp.ClientSession()
         self._servers = servers
         self._tls = tls
         self._current = 0
         self._unchecked: dict[str, Callable[[], Awaitable[Identity]]] = {}
-        """What asks each server for its cluster, by the URLs of those that have not answered that yet."""
+        """For each server whose cluster is still unknown, by URL, a function that requests the server's identity."""
         self.identity = Identity()
-        """What is known of the cluster."""
+        """The identity of the servers' cluster, as far as it is known."""
 
     async def __aenter__(self) -> Servers:
         return self
@@ -65,7 +72,10 @@ class Servers:
         await self._session.close()
 
     async def identify(self, name: str, path: str, parse: Callable[[Answer], Identity]) -> Identity:
-        """Asks each server for a path that shows its cluster; one that is down, before it is used. Raises Mixed."""
+        """Requests `path` from each server, and returns their cluster's identity. Raises Mixed if they disagree.
+
+        A server that is down now is checked later, before its first use.
+        """
         found: dict[str, Identity] = {}
 
         async def probe(server: Server) -> Identity:
