@@ -20,7 +20,7 @@ from coordinator.certificates.names import member_uri
 from coordinator.errors import ConfigError
 
 CLOCK_SKEW = datetime.timedelta(days=1)
-"""A new certificate is valid since so long ago, for machines whose clocks are behind."""
+"""How far new certificates are backdated, so that machines with slow clocks accept them."""
 
 
 def now() -> datetime.datetime:
@@ -31,7 +31,7 @@ class Use(enum.Enum):
     """What a certificate is for; its extended key usage allows nothing else."""
 
     NODE = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
-    """A member is a server to clients, and both to other members."""
+    """A member is a server to clients, and both a server and a client to other members."""
     SERVICE = (ExtendedKeyUsageOID.SERVER_AUTH,)
     USER = (ExtendedKeyUsageOID.CLIENT_AUTH,)
 
@@ -47,10 +47,10 @@ class Issued:
 
 @dataclass(frozen=True)
 class Described:
-    """What a certificate says."""
+    """The fields of a certificate that the commands show, or copy when they renew it."""
 
     use: Use | None
-    """None: it is that of an authority, or for none of these uses."""
+    """The certificate's use. It is None for a CA, and if the extended key usage matches no `Use`."""
     is_authority: bool
     name: str
     hosts: tuple[str, ...]
@@ -84,7 +84,7 @@ def describe(certificate: bytes) -> Described:
 def create_authority(days: int) -> Issued:
     """Returns the self-signed certificate of a new authority."""
     key = ec.generate_private_key(ec.SECP256R1())
-    # Two authorities of the same name, while one replaces the other, would confuse some clients.
+    # The name has a random suffix: during a CA replacement, two CAs with the same name would confuse some clients.
     name = _common_name(f"Coordinator authority {secrets.token_hex(4)}")
     expires = now() + datetime.timedelta(days=days)
     builder = _builder(name, name, key.public_key(), expires)
@@ -97,7 +97,7 @@ class Authority:
     """An authority that signs certificates."""
 
     def __init__(self, certificate: bytes, key: bytes) -> None:
-        """Both in PEM; `certificate` may hold further authorities. Raises ConfigError if they can't be used."""
+        """Both arguments are PEM; `certificate` may hold further CAs. Raises ConfigError if they can't be used."""
         try:
             found = x509.load_pem_x509_certificates(certificate)
             self._key: Any = serialization.load_pem_private_key(key, password=None)
@@ -117,7 +117,7 @@ class Authority:
     def issue(self, use: Use, name: str, hosts: Sequence[str], days: int) -> Issued:
         """Returns a new certificate with `name` as its common name, and a new key. Raises ConfigError.
 
-        It is not valid for longer than that of the authority.
+        The certificate expires no later than the CA's certificate.
         """
         last = self.certificate.not_valid_after_utc
         expires = min(now() + datetime.timedelta(days=days), last)
@@ -141,14 +141,14 @@ class Authority:
     def revoke(self, serial_numbers: Iterable[int], before: bytes | None) -> bytes:
         """Returns a list of revoked certificates in PEM.
 
-        `before`: the previous list, whose entries it keeps unless it is that of another authority. Raises ValueError if
-        it can't be read.
+        `before` is the previous CRL. Its entries are kept unless another CA issued it. Raises ValueError if `before`
+        can't be parsed.
         """
         last = self.certificate.not_valid_after_utc
         builder = x509.CertificateRevocationListBuilder(self.certificate.subject, now(), last)
         by = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         builder = builder.add_extension(by, critical=False)
-        # Must be higher than that of the previous list.
+        # Each CRL needs a higher number than the previous CRL, so use the time.
         version = x509.CRLNumber(int(now().timestamp() * 1000))
         builder = builder.add_extension(version, critical=False)
         previous = None if before is None else x509.load_pem_x509_crl(before)
@@ -165,7 +165,7 @@ class Authority:
         return signed.public_bytes(serialization.Encoding.PEM)
 
     def serial_number_of(self, certificate: bytes) -> int:
-        """Returns that of a certificate in PEM. Raises ConfigError if this authority did not sign it."""
+        """Returns the serial number of a PEM certificate. Raises ConfigError if this authority did not sign it."""
         try:
             found = x509.load_pem_x509_certificate(certificate)
             found.verify_directly_issued_by(self.certificate)
@@ -177,7 +177,7 @@ class Authority:
 
 
 def _hash_of(key: object) -> hashes.SHA256 | None:
-    """Returns the hash to sign with; None: the signature includes it."""
+    """Returns the hash algorithm to sign with, or None for EdDSA keys, whose algorithm includes the hash."""
     hashed = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
     return None if hashed else hashes.SHA256()
 

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
 EXIT_USAGE = 2
 DAYS_MAX = 36_500
 COMMON_NAME_BYTES_MAX = 64
-"""RFC 5280, appendix A.1."""
+"""The limit comes from RFC 5280, appendix A.1."""
 
 
 class Verbs(click.Group):
-    """Prints errors as one line."""
+    """A command group that prints each ConfigError as one line."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -45,7 +45,7 @@ class Verbs(click.Group):
 
 
 def _checked(check: Callable[[str], None]) -> Callable[..., Any]:
-    """Returns a callback that lets click report what `check` raises about a word, or about one of several."""
+    """Returns a click callback that runs `check` on each value, and turns a ValueError into a usage error."""
 
     def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
         try:
@@ -69,7 +69,7 @@ def _serial_numbers(
 
 
 def _check_user(name: str) -> None:
-    # It also becomes part of the names of files.
+    # The name also becomes part of file names.
     if not name.isprintable() or name != name.strip() or "/" in name:
         raise ValueError(f"{name!r} must consist of printable characters except for slashes")
     _check_length(name)
@@ -93,7 +93,7 @@ def _validity(default: int) -> Callable[[Any], Any]:
         type=click.IntRange(1, DAYS_MAX),
         default=default,
         show_default=True,
-        help="How long the certificate is valid.",
+        help="Number of days for which a new certificate is valid.",
     )
 
 
@@ -105,12 +105,12 @@ force = click.option("--force", is_flag=True, help="Replace existing files.")
     "certs",
     cls=Verbs,
     context_settings={"help_option_names": ["-h", "--help"]},
-    short_help="Creates an authority and certificates.",
+    short_help="Creates a CA and TLS certificates.",
 )
 def certs() -> None:
-    """Creates an authority, and certificates for nodes, users and services.
+    """Creates a certificate authority (CA), and certificates for nodes, users and services.
 
-    Each is written to the folder DIR as a certificate (.pem) and its private key (.key), which only you can read.
+    Each certificate (.pem) is written to the folder DIR with its private key (.key). Only you can read the key.
     """
 
 
@@ -119,7 +119,7 @@ def certs() -> None:
 @_validity(AUTHORITY_DAYS)
 @force
 def ca_command(folder: Path, days: int, force: bool) -> None:
-    """Creates the authority that signs all other certificates in DIR."""
+    """Creates the certificate authority (CA) that signs all other certificates in DIR."""
     place = CertificateFolder(folder)
     if not force:
         place.refuse_existing(AUTHORITY)
@@ -141,7 +141,8 @@ def ca_command(folder: Path, days: int, force: bool) -> None:
 def node_command(folder: Path, name: str, hosts: tuple[str, ...], days: int, force: bool) -> None:
     """Creates the certificate of node NAME.
 
-    The node shows it to clients and to other nodes. HOST: the IP addresses and DNS names that clients connect to.
+    The node presents the certificate to clients and to other nodes. Each HOST is an IP address or DNS name by which
+    clients connect to the node.
     """
     _issue(folder, "node", name, hosts, days, force)
 
@@ -170,8 +171,8 @@ def service_command(
 ) -> None:
     """Creates the certificate of service NAME.
 
-    Instances of the service show it to their own clients. It is valid for NAME and for each HOST. To register, an
-    instance is a client of the nodes and needs the certificate of a user.
+    Instances of the service present the certificate to their own clients. It is valid for NAME and for each HOST. To
+    register with the cluster, an instance also needs a user certificate, like any other client.
     """
     _issue(folder, "service", name, (name, *hosts), days, force)
 
@@ -183,7 +184,7 @@ def service_command(
 def show_command(paths: tuple[Path, ...]) -> None:
     """Describes certificates: whom they name, and until when they are valid.
 
-    For a folder, it shows those that are beside their keys, also in its subfolders.
+    For a folder, the command shows each certificate that has its key file next to it, including in direct subfolders.
     """
     from coordinator.tools.certs.authority import now
 
@@ -214,14 +215,14 @@ def show_command(paths: tuple[Path, ...]) -> None:
     multiple=True,
     metavar="HOST",
     callback=_checked(check_host),
-    help="One more host for the certificates of nodes and services; may be repeated.",
+    help="A host name or IP address to add to the renewed certificates of nodes and services; may be repeated.",
 )
 @_validity(CERTIFICATE_DAYS)
 def renew_command(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: int) -> None:
     """Replaces certificates and their keys by new ones, with the same names and hosts.
 
-    DIR is a folder of certificates, or that of `coordinator init`. Without a NAME, all are renewed, except for revoked
-    ones and those of other authorities. The old certificates stay valid until they expire.
+    DIR is a folder of certificates, or a folder created by `coordinator init`. Without a NAME, all certificates are
+    renewed, unless they are revoked or another CA signed them. The old certificates stay valid until they expire.
     """
     from coordinator.tools.certs.authority import Use
 
@@ -271,10 +272,10 @@ def _describe(file: Path) -> Described:
     help="Serial number of a certificate whose file is lost, as openssl prints it.",
 )
 def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[int, ...]) -> None:
-    """Revokes the certificates in FILE with a list in a file; `coordctl cert revoke` needs none.
+    """Revokes the certificate in each FILE by adding it to a certificate revocation list (CRL).
 
-    Writes a list of all revoked certificates to DIR/revoked.pem. Nodes refuse them when the list is in their files of
-    authorities.
+    The CRL is written to DIR/revoked.pem. Nodes refuse the listed certificates once you add the CRL to their CA files.
+    `coordctl cert revoke` is an alternative that needs no CRL.
     """
     if not files and not serial_numbers:
         raise click.UsageError("name a FILE, or a serial number with --serial")
@@ -293,18 +294,19 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
     "--context",
     default="",
     metavar="NAME|DIR/",
-    help="The cluster to ask.  [default: that of `coordinator init` in DIR, or that of `coordctl`]",
+    help="The `coordctl` context of the cluster whose progress is checked.  [default: the context that `coordinator "
+    "init` created in DIR, or else the cluster that `coordctl` uses]",
 )
 @click.option(
-    "--force", is_flag=True, help="Don't ask the cluster whether the step before is complete."
+    "--force", is_flag=True, help="Don't ask the cluster whether the previous step is complete."
 )
 @_validity(CERTIFICATE_DAYS)
 def replace_command(folder: Path, step: str, context: str, force: bool, days: int) -> None:
     """Replaces the authority of a running cluster in three steps; install the nodes' folders after each.
 
-    DIR is a folder of certificates, or that of `coordinator init`. `trust` adds a new authority to each ca.pem in it,
-    `switch` replaces all certificates by those of the new one, and `finish` removes the old one. A step is refused
-    until all members use the result of the one before, and may be repeated.
+    DIR is a folder of certificates, or a folder created by `coordinator init`. `trust` adds a new CA to each ca.pem in
+    DIR, `switch` reissues all certificates with the new CA, and `finish` removes the old CA. A step is refused until
+    all members use the files from the previous step. Each step may be repeated.
     """
     from coordinator.tools.certs.members import vitals_of_members
     from coordinator.tools.certs.replacement import Replacement

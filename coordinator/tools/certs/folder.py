@@ -22,11 +22,11 @@ AUTHORITY = "ca"
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
 ADMIN = "admin"
-"""Among the folders of `coordinator init`, the one with the authority."""
+"""The subfolder in which `coordinator init` puts the CA."""
 NEXT, PREVIOUS = "ca-next", "ca-previous"
-"""The other authority while one replaces the other; see `replacement.py`."""
+"""The file names of the new and the old CA during a CA replacement; see `replacement.py`."""
 REVOKED = "revoked.pem"
-"""The list of revoked certificates. It is no part of `ca.pem`, as etcd's clients can't read that then."""
+"""The CRL's file. It is separate from `ca.pem`, because etcd's clients can't read a CA file that contains a CRL."""
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class Pair:
 
 
 class CertificateFolder:
-    """Where certificates are created. Its methods raise ConfigError, with a sentence."""
+    """A folder in which certificates are created. Its methods raise ConfigError with a message for the user."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -47,7 +47,7 @@ class CertificateFolder:
         return Pair(self.path / f"{name}.pem", self.path / f"{name}.key")
 
     def authority(self) -> Authority:
-        """Reads the authority that signs here."""
+        """Reads the authority that signs this folder's certificates."""
         from coordinator.tools.certs.authority import Authority
 
         pair = self.pair(AUTHORITY)
@@ -68,7 +68,7 @@ class CertificateFolder:
                 raise ConfigError(f"{file} exists: --force replaces it")
 
     def store(self, name: str, issued: Issued, *, replace: bool = False) -> Pair:
-        """Writes a certificate and its key, which only the owner may read. Existing files stay unless `replace`."""
+        """Writes a certificate and its key, which only the owner may read. Overwrites files only with `replace`."""
         pair = self.pair(name)
         if not replace:
             self.refuse_existing(name)
@@ -93,7 +93,7 @@ class CertificateFolder:
         return pair
 
     def revoke(self, certificates: Sequence[Path], serial_numbers: Sequence[int]) -> Path:
-        """Adds certificates to the list of revoked ones; returns its file."""
+        """Adds certificates to the folder's CRL, and returns the path of the CRL."""
         authority, file = self.authority(), self.path / REVOKED
         numbers = [*serial_numbers]
         for certificate in certificates:
@@ -107,13 +107,13 @@ class CertificateFolder:
 
         lists = {each.issuer: text for text, each in self._lists()}
         own = authority.revoke(numbers, lists.pop(authority.certificate.subject, None))
-        # The list of an earlier authority counts for as long as that is trusted.
+        # Keep the CRL of an earlier CA for as long as that CA is trusted.
         trusted = x509.load_pem_x509_certificates(read_file(self.pair(AUTHORITY).certificate))
         write_file(file, own + b"".join(lists.pop(each.subject, b"") for each in trusted))
         return file
 
     def is_revoked(self, file: Path) -> bool:
-        """Returns whether the certificate in a file is in the list here, or `coordctl cert revoke` has marked it."""
+        """Returns whether the certificate in a file is on this folder's CRL, or marked by `coordctl cert revoke`."""
         from cryptography import x509
 
         content = read_file(file)
@@ -125,7 +125,7 @@ class CertificateFolder:
         )
 
     def _lists(self) -> list[tuple[bytes, x509.CertificateRevocationList]]:
-        """Returns the revocation lists, each also in PEM."""
+        """Returns each of the folder's CRLs as a pair of its PEM text and its parsed form."""
         from cryptography import x509
 
         if not (file := self.path / REVOKED).exists():
@@ -137,7 +137,7 @@ class CertificateFolder:
 
 
 def certificates_in(folder: Path) -> list[Path]:
-    """Returns the files in a folder and its direct subfolders that are certificates beside their keys."""
+    """Returns the .pem files in a folder and its direct subfolders that have a matching .key file."""
     if not folder.is_dir():
         raise ConfigError(f"there is no folder {folder}")
     found = sorted([*folder.glob("*.pem"), *folder.glob("*/*.pem")])
@@ -145,7 +145,7 @@ def certificates_in(folder: Path) -> list[Path]:
 
 
 def authority_of(folder: Path) -> CertificateFolder:
-    """Returns where the authority of a folder is: there, or in the administrator's folder below it."""
+    """Returns the folder with the CA: the subfolder `admin` if that has the CA's key, and otherwise `folder`."""
     admin = CertificateFolder(folder / ADMIN)
     return admin if admin.pair(AUTHORITY).key.exists() else CertificateFolder(folder)
 
@@ -159,7 +159,7 @@ def read_file(file: Path) -> bytes:
 
 
 def write_file(file: Path, content: bytes, mode: int = 0o644) -> None:
-    """Replaces a file in one step. Raises ConfigError."""
+    """Replaces a file atomically. Raises ConfigError."""
     draft = file.with_name(f".{file.name}.new")
     try:
         _create(draft, content, mode)
@@ -173,7 +173,7 @@ def write_file(file: Path, content: bytes, mode: int = 0o644) -> None:
 
 
 def _create(file: Path, content: bytes, mode: int) -> None:
-    """Writes a file that has this mode before it has any content."""
+    """Creates a file with the permissions `mode`, and only then writes its content."""
     file.unlink(missing_ok=True)
     descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with open(descriptor, "wb") as opened:
@@ -183,7 +183,7 @@ def _create(file: Path, content: bytes, mode: int) -> None:
 
 
 def _keep_owner(draft: Path, file: Path) -> None:
-    """When root replaces a file of another user or group, such as a node's, those can read the new one too."""
+    """When run as root, gives `draft` the owner and group of the `file` it replaces, so that a node can read it."""
     if os.geteuid() == 0 and file.exists():
         found, new = file.stat(), draft.stat()
         if (found.st_uid, found.st_gid) != (new.st_uid, new.st_gid):
@@ -192,7 +192,7 @@ def _keep_owner(draft: Path, file: Path) -> None:
 
 
 def _move_new(draft: Path, file: Path) -> None:
-    """Gives a file its name unless that is taken. Raises FileExistsError."""
+    """Makes `draft` available under the name `file`. Raises FileExistsError if that name is taken."""
     try:
         os.link(draft, file)
     except FileExistsError:

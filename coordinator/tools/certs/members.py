@@ -13,11 +13,14 @@ ANYWAY = "or go on with --force"
 
 
 def vitals_of_members(context: str) -> dict[str, Vitals]:
-    """Returns those of all members, by name. `context`: as for `coordctl`. Raises ConfigError if some are missing."""
+    """Returns the `Vitals` of all members, by name. Raises ConfigError if a member does not report its CAs.
+
+    `context` is a `coordctl` context.
+    """
     endpoints = Endpoints(context, f"correct --context, {ANYWAY}")
     cluster = examination_in(endpoints.ask("Examine", cluster_pb2.ExamineRequest()))
     found = {}
-    # A node of an earlier version also leaves out the authorities of the others.
+    # Check the answering node first: if it runs an older release, it omits the CAs of all other members too.
     for each in sorted(cluster.members, key=lambda each: each.name != cluster.node):
         if each.vitals is None:
             raise ConfigError(f"{each.name} does not answer: bring it back first, {ANYWAY}")

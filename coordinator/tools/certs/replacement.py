@@ -34,7 +34,7 @@ from coordinator_common.diagnosis import authorities
 from coordinator_common.diagnosis.facts import Vitals
 
 Members = Callable[[], Mapping[str, Vitals]]
-"""Returns what all members say of themselves, by name."""
+"""A function that returns the `Vitals` of all members, by name."""
 
 RELOAD_S = 5.0
 """How long a node may take to notice files that were installed just now."""
@@ -43,7 +43,10 @@ INSTALL = "Install the folders of all nodes"
 
 
 class Replacement:
-    """Each step yields what it did, and what is next. It asks the members before it changes anything."""
+    """The steps of a CA replacement. Each step yields lines that tell the user what it did and what to do next.
+
+    `switch` and `finish` check that the members are ready before they change anything.
+    """
 
     def __init__(self, folder: Path, members: Members) -> None:
         self._folder = folder
@@ -53,7 +56,7 @@ class Replacement:
         self._signing = self._place.authority().certificate
 
     def trust(self) -> Iterator[str]:
-        """Creates the new authority, and adds it to every file that has the present one."""
+        """Creates the new authority, and adds it to every file that has the current authority."""
         if self._previous.certificate.exists():
             raise ConfigError("the step `switch` has begun: repeat it if necessary, then `finish`")
         if not (self._next.key.exists() and self._next.certificate.exists()):
@@ -66,7 +69,7 @@ class Replacement:
         yield f"{INSTALL}, and give {self._own.certificate} to all clients. The next step is `switch`."
 
     def switch(self, days: int) -> Iterator[str]:
-        """Makes the new authority the one that signs, and replaces all certificates of the old one."""
+        """Makes the new CA the signing CA, and reissues all certificates that the old CA signed."""
         if self._next.key.exists():
             (new,) = _certificates(self._next.certificate)
             if any(new not in _certificates(file) for file in self._files_with(self._signing)):
@@ -119,7 +122,7 @@ class Replacement:
         return [file for file in found if authority in _certificates(file)]
 
     def _chain(self) -> list[x509.Certificate]:
-        """Returns the authority that signs, and those above it in its file, which would vouch for it."""
+        """Returns the signing CA and its issuers from `ca.pem`. Trusting those issuers implies trusting the CA."""
         chain, others = [self._signing], _certificates(self._own.certificate)
         for link in chain:
             chain += [each for each in others if each not in chain and is_signed_by(link, each)]
@@ -169,7 +172,7 @@ def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
 
 
 def _lists_of(issuers: Sequence[x509.Certificate], file: Path) -> bytes:
-    """Returns the revocation lists of some authorities in a file."""
+    """Returns the revocation lists in a file that were issued by any of `issuers`."""
     names = [each.subject for each in issuers]
     try:
         found = LIST.findall(read_file(file))
