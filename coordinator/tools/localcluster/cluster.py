@@ -31,7 +31,7 @@ POLL_S = 0.05
 LOG_TAIL_LINES = 5
 
 Spawn = Callable[[Node, Sequence[Node], Launch], tuple[int, str]]
-"""Starts a node of a cluster with these nodes; returns its pid and its `launch.identity`."""
+"""A function that starts one node, given all nodes of its cluster. It returns the pid and the `launch.identity`."""
 
 
 class LocalCluster:
@@ -55,7 +55,7 @@ class LocalCluster:
     ) -> None:
         """Starts all nodes of a new or stopped cluster. Does not wait until they serve.
 
-        `tls`: whether clients and nodes use TLS; None: as before, and not in a new cluster.
+        `tls` says whether clients and nodes use TLS. None keeps the previous choice, which is off in a new cluster.
         """
         fresh = not self.folder.path.exists()
         try:
@@ -123,7 +123,7 @@ class LocalCluster:
     def join(self, number: int | None = None) -> Node:
         """Starts a node that was added to the cluster as a member, and returns when it serves.
 
-        This is a new node, or node `number`, which must be stopped and whose data is deleted first.
+        Without `number`, a new node is created. Otherwise that node must be stopped, and its data is deleted first.
         """
         with self.folder.locked():
             self._refresh()
@@ -177,7 +177,7 @@ class LocalCluster:
             self.folder.write()
 
     def refresh(self) -> None:
-        """Updates the list of nodes: clears the pids of those that have ended."""
+        """Updates the list of nodes: clears the pids of nodes that have exited."""
         with self.folder.locked():
             self._refresh()
 

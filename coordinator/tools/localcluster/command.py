@@ -1,4 +1,4 @@
-"""The command `coordinator cluster`; in a checkout, `scripts/cluster`."""
+"""The command `coordinator cluster`, which a source checkout also offers as `scripts/cluster`."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class ErrorExits(click.Group):
 
 
 def _number(ctx: click.Context, param: click.Parameter, node: str | None) -> int | None:
-    """Parses the number of a node: 2 and n2 are the second one."""
+    """Parses the number of a node: both `2` and `n2` mean the second node."""
     try:
         return None if node is None else int(node.removeprefix("n"))
     except ValueError:
@@ -78,7 +78,7 @@ of_node = click.argument("node", callback=_number, metavar="N")
 def cluster() -> None:
     """Runs a cluster of several nodes on this machine.
 
-    N is the number of a node, counted from 1: 2 or n2 is the second one.
+    N is the number of a node, counted from 1: both 2 and n2 mean the second node.
     """
 
 
@@ -89,14 +89,14 @@ def cluster() -> None:
     "--base-port",
     type=int,
     metavar="PORT",
-    help="Client port of the first node; that of each further node is 10 higher.  "
+    help="Client port of the first node. It increases by 10 for each further node.  "
     f"[default: {BASE_PORT_DEFAULT}]",
 )
 @click.option(
     "--tls/--no-tls",
     default=None,
-    help="Use TLS for clients and nodes, and create the certificates.  [default: as at the last start; "
-    "in a new cluster, no]",
+    help="Use TLS for clients and nodes, and create the certificates.  [default: the choice at the last start, or "
+    "--no-tls for a new cluster]",
 )
 @click.option(
     "--detach", is_flag=True, help="Return when the cluster is ready; the nodes keep running."
@@ -112,7 +112,7 @@ def start_command(
 ) -> None:
     """Starts all nodes. Shows their warnings and errors until Ctrl-C, which stops the nodes.
 
-    `logs` prints the whole log of a node. If $COORDINATOR_LOG_LEVEL is set, this command shows every line, too.
+    `logs` prints the whole log of a node. If $COORDINATOR_LOG_LEVEL is set, `start` shows every log line as well.
     """
     interruptions = Interruptions()
     try:
@@ -140,7 +140,7 @@ def start_command(
             print_lines("Ctrl-C stops them.\n")
             _wait_until_stopped(cluster, show_logs)
         except Interrupted:
-            # A second Ctrl-C has no effect: it must not interrupt this.
+            # A second Ctrl-C has no effect: the shutdown must not be interrupted.
             cluster.stop()
         except BaseException:
             cluster.stop()
@@ -186,7 +186,7 @@ def status_command(cluster: LocalCluster) -> None:
 @in_folder
 @of_node
 def kill_command(cluster: LocalCluster, node: int) -> None:
-    """Kills a node (SIGKILL), which ends like in a crash."""
+    """Kills a node (SIGKILL), to simulate a crash."""
     cluster.kill(node)
 
 
@@ -220,7 +220,8 @@ def restart_command(cluster: LocalCluster, node: int) -> None:
 def join_command(cluster: LocalCluster, node: int | None) -> None:
     """Starts a node that was added with `coordctl member add`.
 
-    Without N, this is a new node. With N, it is that node, which must be stopped and loses its data.
+    Without N, the command creates a new node. With N, it reuses node N, which must be stopped, and deletes that node's
+    data first.
     """
     joined = cluster.join(node)
     click.echo(
@@ -228,11 +229,11 @@ def join_command(cluster: LocalCluster, node: int | None) -> None:
     )
 
 
-@cluster.command("forget", short_help="Deletes a removed node from the list.")
+@cluster.command("forget", short_help="Drops a removed member from the node list.")
 @in_folder
 @of_node
 def forget_command(cluster: LocalCluster, node: int) -> None:
-    """Deletes a stopped node from the list, after `coordctl member remove`."""
+    """Deletes a stopped node from the local cluster's list of nodes, after `coordctl member remove`."""
     cluster.forget(node)
 
 
@@ -254,7 +255,7 @@ def logs_command(cluster: LocalCluster, node: int, follow: bool) -> None:
 
 
 class Interruptions:
-    """Records the signals that stop the cluster, so that the program can react where it is safe."""
+    """Records the signals that stop the cluster, so that the program can react at a safe point."""
 
     NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP)
 

@@ -40,7 +40,8 @@ def server_command() -> list[str]:
 
 def serve_arguments(node: Node, nodes: Sequence[Node], launch: Launch) -> list[str]:
     joined = launch.joined
-    # A first member that has lost its data could found a second cluster beside those that joined.
+    # A founding member that has lost its data must use --join. With --cluster, it could found a second cluster,
+    # separate from the nodes that joined later.
     lost = not _has_data(node) and any(_has_data(n) for n in nodes if n.name in joined)
     if node.name in joined or lost:
         cluster = f"--join={','.join(n.client for n in nodes if n is not node)}"
@@ -72,7 +73,7 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
     node.log.parent.mkdir(parents=True, exist_ok=True)
     with node.log.open("ab") as log:
         try:
-            # In a session of its own, so that Ctrl-C only reaches the program that started the node.
+            # Start a new session, so that Ctrl-C only reaches the program that started the node.
             child = subprocess.Popen(
                 [*server_command(), *serve_arguments(node, nodes, launch)],
                 stdin=subprocess.DEVNULL,
@@ -85,7 +86,7 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
     try:
         started = identity(child.pid)
     except BaseException:
-        # No later command could find this node.
+        # Kill the node, because no later command could find it without its identity.
         child.kill()
         child.wait()
         raise
@@ -94,7 +95,7 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
 
 
 def identity(pid: int) -> str:
-    """Returns the start time of a process, which distinguishes it from others with the same pid; empty if it ended."""
+    """Returns a process's start time, which tells apart processes with the same pid, or "" if it has exited."""
     fields = _stat(pid)
     if fields is not None:
         return "" if fields[0] in "ZX" and not _has_threads(pid) else fields[19]
@@ -103,7 +104,10 @@ def identity(pid: int) -> str:
 
 
 def is_running(pid: int, started: str, token: str = "") -> bool:
-    """Returns whether a node runs. `started`: its identity; `token`: that of its cluster. Raises ClusterError."""
+    """Returns whether a node's process is running. Raises ClusterError.
+
+    `started` is the `identity` that was recorded at the node's start, and `token` is the cluster's token.
+    """
     child = _children.get(pid)
     if child is not None and child.poll() is not None:
         del _children[pid]
@@ -121,7 +125,7 @@ def is_paused(pid: int) -> bool:
 def _stat(pid: int) -> list[str] | None:
     """Returns the fields of Linux' /proc/PID/stat from `state` on (man 5 proc); None if there is no such file."""
     try:
-        # The name of the command stands before them, in parentheses. It may contain any character.
+        # The command's name precedes these fields, in parentheses, and may contain any character.
         return (PROC / f"{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
         return None
@@ -142,7 +146,7 @@ def _ps(pid: int, column: str) -> str:
     command = ["ps", "-ww", "-o", f"{column}=", "-p", str(pid)]
     for _ in range(PS_ATTEMPTS):
         try:
-            # Ctrl-C reaches it only until it has a session of its own.
+            # A new session shields `ps` from Ctrl-C. If the signal kills `ps` before that, the loop retries.
             done = subprocess.run(
                 command, capture_output=True, errors="replace", check=False, start_new_session=True
             )

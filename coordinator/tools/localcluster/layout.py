@@ -1,6 +1,6 @@
 """The nodes of a local cluster, their ports, and the files in the cluster's folder.
 
-DIR/cluster.json   {"nodes": [{"name", "pid", "client", "peer", "http", "data_dir", "dns", …}, …]}, for others
+DIR/cluster.json   {"nodes": [{"name", "pid", "client", "peer", "http", "data_dir", "dns", …}, …]}, for other tools
 DIR/launch.json    for this package only: the cluster's token, and the identity of each process
 DIR/lock           locked while a process changes the two files above
 DIR/certs/         certificates and keys, if the cluster was started with --tls
@@ -33,7 +33,7 @@ PORTS = {
     for setting in all_settings(SECTIONS).values()
     if setting.listening is not None and setting.listening.local_port is not None
 }
-"""Which of its ports a node uses for what; the names are those of the settings, without `_address`."""
+"""The offset of each listener in a node's block of ports, by the name of its setting without `_address`."""
 PORTS_USED = max(PORTS.values()) + 1
 LOCK_TIMEOUT_S = 60.0
 
@@ -60,7 +60,7 @@ class Node:
     http: str
     data_dir: str
     gateways: dict[str, str] = field(default_factory=dict)
-    """Further addresses, by the names of PORTS. A node has those that there were when it was planned."""
+    """The other addresses, keyed like `PORTS`. Gateways added in a release after the node's creation are missing."""
 
     @classmethod
     def from_entry(
@@ -87,7 +87,7 @@ class Node:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """All addresses, by the names of PORTS."""
+        """All addresses, keyed like `PORTS`."""
         return {"client": self.client, "peer": self.peer, "http": self.http, **self.gateways}
 
     @property
@@ -102,13 +102,13 @@ class Launch:
 
     token: str = field(default_factory=lambda: secrets.token_hex(8))
     started: dict[str, str] = field(default_factory=dict)
-    """By name of a node, the identity of its process (`launch.identity`)."""
+    """The identity of each node's process (`launch.identity`), by node name."""
     joined: list[str] = field(default_factory=list)
     """Names of the nodes that were added later, and therefore start with --join."""
     stopped: bool = False
-    """The whole cluster was stopped, so a `start` in the foreground ends."""
+    """Whether the whole cluster was stopped, which tells a foreground `start` command to exit."""
     tls: bool = False
-    """Clients and nodes use TLS, with the certificates in DIR/certs."""
+    """Whether clients and nodes use TLS, with the certificates in DIR/certs."""
 
 
 def default_folder() -> Path:
@@ -118,14 +118,14 @@ def default_folder() -> Path:
         return Path(named)
     if (CHECKOUT / "scripts" / "cluster").exists():
         return CHECKOUT / ".cluster"
-    # One for each user, so that commands find it from any working folder.
+    # Use one fixed folder per user, so that commands find it from any working folder.
     state = Path(os.environ.get("XDG_STATE_HOME", ""))
     state = state if state.is_absolute() else Path("~/.local/state").expanduser()
     return state / "coordinator" / "cluster"
 
 
 def plan_nodes(folder: Path, count: int, base_port: int) -> list[Node]:
-    """Returns the nodes of a new cluster; raises ClusterError (usage) if count or ports are invalid."""
+    """Returns the nodes of a new cluster; raises ClusterError with `EXIT_USAGE` if the count or ports are invalid."""
     last = base_port + PORTS_PER_NODE * (count - 1) + PORTS_USED - 1
     if count < 1:
         raise ClusterError("a cluster has at least one node", EXIT_USAGE)
@@ -137,7 +137,7 @@ def plan_nodes(folder: Path, count: int, base_port: int) -> list[Node]:
 
 
 def plan_node(folder: Path, number: int, port: int) -> Node:
-    """Returns a node that uses the first of the ports from `port` on."""
+    """Returns a node whose block of ports begins at `port`."""
     addresses = {name: f"{HOST}:{port + offset}" for name, offset in PORTS.items()}
     return Node.from_entry(f"n{number}", None, data_dir=str(folder / f"n{number}"), **addresses)
 

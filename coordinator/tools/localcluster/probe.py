@@ -18,7 +18,7 @@ from coordinator_common.tls import Tls, secured
 
 PROBE_TIMEOUT_S = 0.5
 BUSY_TIMEOUT_S = 5.0
-"""For a question that is not repeated: a busy node must not look like one without a role."""
+"""The timeout of a status request that is not retried. It is long, so that a busy node's role is still shown."""
 CHANNEL_OPTIONS = (
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 50),
@@ -80,7 +80,7 @@ class Probe:
         return reply
 
     def leader(self, addresses: Sequence[str]) -> str | None:
-        """Returns the name of the leader if all nodes report the same one, and it reports that it leads."""
+        """Returns the leader's name if all nodes, including the leader itself, agree on it. Otherwise returns None."""
         replies = [self.status(address) for address in addresses]
         statuses = [reply for reply in replies if reply is not None]
         names = {status.leader_name for status in statuses}

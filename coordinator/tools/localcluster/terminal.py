@@ -48,7 +48,7 @@ def print_lines(*lines: str) -> None:
 
 
 def needs_attention(line: str) -> bool:
-    """Returns whether a log line reports a problem. So does any line of an unknown form, such as a traceback."""
+    """Returns whether a log line reports a problem. Lines in an unknown format, such as tracebacks, count too."""
     if fewer := FEWER_FILES.match(line):
         return int(fewer[1]) < OPEN_FILES_ENOUGH
     return not ROUTINE.match(line)
@@ -109,7 +109,7 @@ def instructions(nodes: Sequence[Node], leader: str, *, tls: bool = False) -> st
     folder = Path(nodes[0].data_dir).parent
     number = "1 node is" if len(nodes) == 1 else f"{len(nodes)} nodes are"
     coordctl = command("coordctl", "coordinator_client.cli")
-    # Over TLS, a browser would need a certificate.
+    # Don't suggest the web page with TLS, because a browser would need a client certificate.
     page = "" if tls else f"Open http://{nodes[0].client}/ in a browser to see them.\n"
     return f"""
 {number} ready, data and logs are in {shorten(folder)}:
@@ -136,15 +136,16 @@ def _export_tls(folder: Path) -> str:
 
 
 def command(name: str, module: str) -> str:
-    """Returns the command line that runs an installed command, or else its module, in another terminal."""
+    """Returns what to type in another terminal to run the command `name`, or `module` if that command is missing."""
     installed = Path(sys.executable).parent / name
     if sys.prefix == sys.base_prefix and shutil.which(name):
         return name
     if not installed.exists():
-        # Uninstalling either distribution removes coordctl, see docs/start/install.md.
+        # The server and client packages share coordctl, so uninstalling either removes it; see docs/start/install.md.
         return f"{shlex.quote(shorten(Path(sys.executable)))} -m {module}"
     found = Path(shutil.which(name) or installed)
-    # Another terminal may not have this virtual environment on its PATH, but it has the folder of a link into it.
+    # Another terminal may not have this virtual environment on its PATH. So the bare name is safe only if PATH finds
+    # the command through a link from another folder.
     linked = found != installed and found.samefile(installed)
     return name if linked else shlex.quote(shorten(installed))
 
