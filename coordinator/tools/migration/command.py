@@ -25,23 +25,23 @@ DEFAULT = "127.0.0.1:2379"
 
 
 class Side(NamedTuple):
-    """The source or the target."""
+    """The connection settings of the source or the target."""
 
     name: str
-    """For messages."""
+    """The name by which messages refer to this side."""
     endpoints: list[str]
     encryption: Secured | None
     files: Tls | None
-    """Both are None without TLS."""
+    """`encryption` and `files` are None without TLS."""
     chroot: str = ""
-    """ZooKeeper's."""
+    """The chroot path from a ZooKeeper connection string, if any."""
 
 
 def side(name: str, option: str, text: str, tls: Tls, *, chroots: bool = False) -> Side:
-    """Returns the source or the target. Raises click.UsageError.
+    """Parses the value of --from or --to. Raises click.UsageError.
 
-    `text`: addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or if
-    `tls` is not empty. `chroots`: a path may follow them, as in ZooKeeper's connection strings.
+    `text` holds addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or
+    if `tls` is not empty. With `chroots`, a path may follow the addresses, as in ZooKeeper's connection strings.
     """
     found, chroot = [], ""
     if chroots and (match := re.fullmatch(r"((?:https?://|[^/]|/\s*,)++)(/.*)", text, re.DOTALL)):
@@ -66,27 +66,30 @@ def side(name: str, option: str, text: str, tls: Tls, *, chroots: bool = False) 
 
 
 def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Command], Command]:
-    """Returns what adds the options that all commands have, and the `own` ones of a system."""
+    """Returns a decorator that adds the options common to all commands, and the system-specific options `own`."""
 
     def add(command: Command) -> Command:
         added: tuple[Callable[[Command], Command], ...] = (
             tls_options(system),
             *reversed(own),
             click.option(
-                "--once", is_flag=True, help="Copy and compare, without following later changes."
+                "--once",
+                is_flag=True,
+                help="Copy once, compare and exit, instead of following later changes.",
             ),
             click.option(
                 "--overwrite",
                 is_flag=True,
-                help="Replace the keys in the target, and delete those that the source does not have. Without it, "
-                "only this run's own copies are changed and deleted.",
+                help="Replace existing keys in the target, and delete keys that the source does not have. Without "
+                "this option, the command changes and deletes only the copies that it has made in this run.",
             ),
             click.option(
                 "--allow-deletions",
                 type=click.IntRange(min=0),
                 default=0,
                 metavar="COUNT",
-                help="Confirm a mass deletion of up to this many items in the target.",
+                help="Allow deleting up to COUNT items in the target that the source lacks. Without this option, a "
+                "mass deletion needs a confirmation, because it suggests a wrong or empty source.",
             ),
             click.option(
                 "--dry-run",
@@ -108,8 +111,8 @@ USER = click.option(
     "--user",
     envvar="COORDINATOR_USER",
     metavar="NAME",
-    help="With authentication on, a user with the role root, whose password is in $COORDINATOR_PASSWORD.  "
-    "[default: $COORDINATOR_USER, or that of the certificate]",
+    help="A Coordinator user with the role root, if authentication is on. The password is read from "
+    "$COORDINATOR_PASSWORD.  [default: $COORDINATOR_USER, or the user in the client certificate]",
 )
 ETCD = options(
     "etcd",
@@ -119,15 +122,22 @@ ETCD = options(
         "--etcd-user",
         envvar="ETCDCTL_USER",
         metavar="NAME:PASSWORD",
-        help="A user of the etcd; the password may be in $ETCDCTL_PASSWORD instead.  [default: $ETCDCTL_USER]",
+        help="User name and password for etcd. The password may be in $ETCDCTL_PASSWORD instead.  [default: "
+        "$ETCDCTL_USER]",
     ),
 )
-ZOOKEEPER_SERVERS = "Servers of the ZooKeeper, host:port,...[/chroot]"
-ZOOKEEPER_NODES = "The `zookeeper_address` of nodes, host:port,...[/chroot]"
+ZOOKEEPER_SERVERS = "Addresses of the ZooKeeper servers, as host:port,...[/chroot]"
+ZOOKEEPER_NODES = (
+    "The `zookeeper_address` of one or more Coordinator nodes, as host:port,...[/chroot]"
+)
 ZOOKEEPER = options(
     "ZooKeeper",
     click.option(
-        "--path", default="/", show_default=True, help="Copy only this subtree of the chroots."
+        "--path",
+        default="/",
+        show_default=True,
+        help="Copy only the subtree at this path. The path is relative to the chroot, if --from or --to has "
+        "one.",
     ),
     USER,
     click.option(
@@ -136,8 +146,8 @@ ZOOKEEPER = options(
         multiple=True,
         metavar="NAME:PASSWORD",
         envvar="ZOOKEEPER_DIGEST",
-        help="An identity that the ACLs of the ZooKeeper allow everything; may be repeated.  "
-        "[default: $ZOOKEEPER_DIGEST]",
+        help="Digest credentials to which ZooKeeper's ACLs grant all permissions; may be repeated.  [default: "
+        "$ZOOKEEPER_DIGEST]",
     ),
 )
 CONSUL = options(
@@ -147,26 +157,26 @@ CONSUL = options(
         "--token",
         default="",
         envvar="COORDINATOR_TOKEN",
-        help="With authentication on, a token from `coordctl token`.  [default: $COORDINATOR_TOKEN]",
+        help="A token from `coordctl token`, if Coordinator has authentication on.  [default: $COORDINATOR_TOKEN]",
     ),
     click.option(
         "--consul-token",
         default="",
         envvar="CONSUL_HTTP_TOKEN",
-        help="A token that may read all keys, nodes and services, and its own policies.  "
-        "[default: $CONSUL_HTTP_TOKEN]",
+        help="A Consul ACL token that may read all keys, nodes and services, and its own policies.  [default: "
+        "$CONSUL_HTTP_TOKEN]",
     ),
     click.option(
         "--token-reads-all",
         "vouched",
         is_flag=True,
-        help="Trust that nothing is hidden from a token whose rights can't be checked.",
+        help="Assume that the Consul token can read all data, even if the command can't verify its ACL rules.",
     ),
 )
 
 
 @click.command("import-etcd")
-@click.option("--from", "theirs", required=True, help="Endpoints of the etcd, host:port,...")
+@click.option("--from", "theirs", required=True, help="Endpoints of etcd, as host:port,...")
 @click.option("--to", "ours", default=DEFAULT, show_default=True, help="Endpoints of Coordinator.")
 @ETCD
 def import_etcd(**given: Any) -> None:
@@ -181,7 +191,7 @@ def import_etcd(**given: Any) -> None:
 @click.option(
     "--from", "ours", default=DEFAULT, show_default=True, help="Endpoints of Coordinator."
 )
-@click.option("--to", "theirs", required=True, help="Endpoints of the etcd, host:port,...")
+@click.option("--to", "theirs", required=True, help="Endpoints of etcd, as host:port,...")
 @ETCD
 def export_etcd(**given: Any) -> None:
     """Copies Coordinator into a running etcd. Then applies further changes until it is interrupted.
@@ -199,7 +209,7 @@ def import_zookeeper(**given: Any) -> None:
     """Copies a running ZooKeeper into Coordinator. Then applies further changes until it is interrupted.
 
     At the end, it compares both trees, and exits with 1 if they differ or something was left out. Copies of ephemeral
-    znodes end with it.
+    znodes are deleted when the command exits.
     """
     run(zookeeper, "ZooKeeper", given, importing=True)
 
@@ -211,40 +221,52 @@ def import_zookeeper(**given: Any) -> None:
 def export_zookeeper(**given: Any) -> None:
     """Copies the znodes into a running ZooKeeper. Then applies further changes until it is interrupted.
 
-    At the end, it compares both trees, and exits with 1 if they differ or something was left out. ZooKeeper sets
-    versions and times itself.
+    At the end, it compares both trees, and exits with 1 if they differ or something was left out. Versions and
+    timestamps are not preserved, because ZooKeeper assigns its own.
     """
     run(zookeeper, "ZooKeeper", given, importing=False)
 
 
 @click.command("import-consul")
-@click.option("--from", "theirs", required=True, help="HTTP addresses of the Consul, host:port,...")
-@click.option("--to", "ours", required=True, help="The `consul_address` of nodes, host:port,...")
-@click.option("--keys-only", is_flag=True, help="Copy no services.")
+@click.option("--from", "theirs", required=True, help="HTTP addresses of Consul, as host:port,...")
+@click.option(
+    "--to",
+    "ours",
+    required=True,
+    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+)
+@click.option("--keys-only", is_flag=True, help="Copy only keys, and no services.")
 @CONSUL
 def import_consul(**given: Any) -> None:
     """Copies the keys and services of a running Consul. Then applies further changes until it is interrupted.
 
-    At the end, it compares both, and exits with 1 if they differ or something was left out. Sessions, locks and the
-    service mesh are not copied.
+    At the end, it compares both sides, and exits with 1 if they differ or something was left out. Sessions, locks and
+    the service mesh are not copied.
     """
     run(consul, "Consul", given, importing=True)
 
 
 @click.command("export-consul", short_help="Copies Consul's keys back into a running Consul.")
-@click.option("--from", "ours", required=True, help="The `consul_address` of nodes, host:port,...")
-@click.option("--to", "theirs", required=True, help="HTTP addresses of the Consul, host:port,...")
+@click.option(
+    "--from",
+    "ours",
+    required=True,
+    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+)
+@click.option("--to", "theirs", required=True, help="HTTP addresses of Consul, as host:port,...")
 @CONSUL
 def export_consul(**given: Any) -> None:
-    """Copies the keys of Consul's clients into a running Consul. Then applies further changes until it is interrupted.
+    """Copies the keys that Coordinator serves through its Consul API into a running Consul.
 
-    At the end, it compares both, and exits with 1 if they differ or something was left out.
+    The command then applies further changes until it is interrupted.
+
+    At the end, it compares both sides, and exits with 1 if they differ or something was left out.
     """
     run(consul, "Consul", given | {"keys_only": True}, importing=False)
 
 
 Opener = Callable[[Side, Side, dict[str, Any], bool], contextlib.AbstractContextManager[Systems]]
-"""Connects to Coordinator and to the other system, with the given options. The last argument: whether it imports."""
+"""A function that connects to Coordinator and the other system. Its last argument is True for an import."""
 
 
 def run(opener: Opener, system: str, given: dict[str, Any], *, importing: bool) -> None:

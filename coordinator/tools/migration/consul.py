@@ -28,18 +28,18 @@ from coordinator.tools.migration.systems import (
 
 WAIT_S = 30
 PAUSE_S = 0.2
-"""The least time between two rounds."""
+"""The minimum time between two rounds."""
 
 
 class Consuls:
-    """Implements `Systems`, until `close`."""
+    """Implements `Systems` for Consul's API. Call `close` to stop its threads."""
 
     revision = 0
 
     def __init__(
         self, source: Api, target: Api, prefix: str, *, services: bool, vouched: bool
     ) -> None:
-        """`services`: copy them, too. `vouched`: the user says that the tokens read everything."""
+        """With `services`, service instances are copied too. `vouched` is the option --token-reads-all."""
         self._source, self._target, self._prefix = source, target, prefix
         self.source, self.target = source.name, target.name
         self._services, self._vouched = services, vouched
@@ -54,7 +54,7 @@ class Consuls:
         self._closed = threading.Event()
 
     def check_clusters(self) -> None:
-        """Raises StoreError unless each side is one cluster, and not the other's."""
+        """Raises StoreError if one side's endpoints span several clusters, or both sides are the same cluster."""
         if self._source.identify().is_same(self._target.identify()):
             raise StoreError(SAME)
 
@@ -65,7 +65,7 @@ class Consuls:
     def _reading(self, omissions: list[str]) -> Iterator[None]:
         try:
             yield
-            # Each time, as rights can change.
+            # Check the tokens' permissions after every read, because they can change.
             for api in (self._source, self._target):
                 omissions += omissions_of(
                     api, self._prefix, services=self._services, vouched=self._vouched
@@ -86,7 +86,7 @@ class Consuls:
                 self._instances.plan(survey)
             advance(len(survey.steps) - count)
         for step in survey.steps if survey.omissions else ():
-            # What is hidden looks as if it had ended.
+            # An item that ACLs hide looks deleted, so no deletion can be trusted.
             step.expected = False
         return survey
 
@@ -114,7 +114,7 @@ class Consuls:
         while not self._closed.wait(PAUSE_S):
             with contextlib.suppress(StoreError):
                 index = self._source.ask("GET", f"{path}index={index}&wait={WAIT_S}s").consul_index
-            # Also after an error, which the round then reports if it lasts.
+            # Trigger a round after an error too. If the error persists, that round reports it.
             due.set()
 
     def space(self) -> Space | None:

@@ -23,7 +23,7 @@ SERVERS = "consul"
 _BUSY = ("leader", "try again", "rpc error", "too many", "rate limit")
 
 
-# The fields that a copy relies on.
+# These types list the response fields that the migration relies on.
 class _Key(TypedDict):
     Key: str
     Flags: int
@@ -50,7 +50,7 @@ class _Entry(TypedDict):
 
 
 class Rejected(Refused):
-    """An answer with the status of an error."""
+    """A server has answered with an HTTP error status."""
 
     def __init__(self, reason: str, status: int, text: str) -> None:
         super().__init__(reason)
@@ -61,38 +61,41 @@ class Answer(NamedTuple):
     """A successful answer."""
 
     document: Any
-    """None if there is none."""
+    """The parsed JSON body, or None if the body is empty."""
     consul_index: str
     filtered: bool
-    """Whether it says that ACLs hid a part. Consul does since 1.11, and never to a caller without a token."""
+    """Whether the response is marked as filtered by ACLs. Consul 1.11+ marks it, but only for callers with a token."""
 
 
 class Api:
-    """The API at some endpoints."""
+    """A client for the Consul API of one cluster. It tries the endpoints in order."""
 
     def __init__(
         self, name: str, endpoints: Sequence[str], tls: ssl.SSLContext | None, token: str
     ) -> None:
-        """`name`: for messages."""
+        """`name` identifies this side in messages."""
         self.name, self._endpoints, self._tls, self._token = name, list(endpoints), tls, token
         self._reached = False
         self._identities: dict[str, Identity] = {}
-        """Of the endpoints that have answered."""
+        """The cluster identity of each endpoint that has answered."""
 
     def identify(self) -> Identity:
-        """Returns what is known of the cluster. Raises StoreError if the endpoints belong to several."""
+        """Returns the cluster's identity. Raises StoreError if the endpoints belong to several clusters."""
         for endpoint in self._endpoints:
             with contextlib.suppress(OSError, http.client.HTTPException):
                 self._check(endpoint)
         return max(self._identities.values(), key=any, default=Identity())
 
     def _check(self, endpoint: str) -> None:
-        """Asks an endpoint for its cluster before it gets any other request. Raises what `_exchange` does, too."""
+        """Checks, before an endpoint's first use, that it belongs to the same cluster as the other endpoints.
+
+        Raises StoreError if it does not, and OSError or HTTPException if it is unavailable.
+        """
         if endpoint in self._identities:
             return
         response, content = self._exchange(endpoint, "GET", "status/peers", None, IDENTIFY_S)
         if response.status >= 500:
-            # An agent without servers.
+            # An agent that can't reach its servers answers like this, so treat the endpoint as down.
             raise http.client.HTTPException(f"status {response.status}: {content[:300]!r}")
         peers = None
         with contextlib.suppress(ValueError):
@@ -129,7 +132,7 @@ class Api:
             busy = method == "GET" or any(word in text.lower() for word in _BUSY)
             if not (status > 501 or (status in (429, 500) and busy)):
                 raise Rejected(f"{self.name} refuses {request}: {why}", status, text)
-        # An address that has never answered is more likely wrong than down.
+        # An address that has never answered is more likely wrong than down, so don't ask for a retry.
         raise (Interrupted if self._reached else StoreError)(
             f"{self.name} fails at {request}: {why}"
         )
@@ -172,7 +175,7 @@ class Api:
             return None
 
     def own_account(self, prefix: str) -> dict[str, Any] | None:
-        """Returns what Coordinator tells an import about the caller's rights and its limits; None: this is Consul."""
+        """Returns the caller's permissions and the size limits that Coordinator reports, or None for a real Consul."""
         told = self.optional(f"coordinator/import?prefix={quote(prefix)}")
         return told if isinstance(told, dict) and "SeesAllKeys" in told else None
 
@@ -183,28 +186,31 @@ class Api:
         except Rejected as refusal:
             if refusal.status != 413:
                 raise
-            # Coordinator limits a reply, and the API has no pages.
+            # The reply exceeds Coordinator's size limit and the API has no paging, so split by the key's next byte.
             yield from (self.optional(f"kv/{quote(prefix)}") if prefix else None) or ()
             for byte in range(256):
-                # No path can name the keys that begin with a slash, or have two in a row.
+                # Skip keys with a leading or doubled slash, which no URL path can address.
                 if not (b"/" + (longer := prefix + bytes([byte]))).endswith(b"//"):
                     yield from self.keys(longer, omissions)
 
     def _entries(self, name: str, omissions: list[str]) -> Any:
-        """Raises Refused if only this service can't be read."""
+        """Returns a service's entries, with one retry. Raises Refused if only this service is unreadable."""
         for last in (False, True):
             try:
                 return self._get(
                     f"health/service/{quote(name, safe='')}", list[_Entry] | None, omissions
                 )
             except StoreError as error:
-                # This fails, too, if the side is down.
+                # Read the service list as a test: it raises too if the whole cluster is down.
                 self.services(omissions)
                 if last:
                     raise Refused(str(error)) from None
 
     def instances(self, omissions: list[str], unread: dict[str, str]) -> Iterator[dict[str, Any]]:
-        """Yields the items of `health/service`, except for the servers. Adds to `unread` why a service has none."""
+        """Yields the `health/service` entries of all services except `consul`.
+
+        Each service that can't be read is added to `unread`, with the reason.
+        """
         empty = set()
         for name in self.services(omissions) - {SERVERS}:
             try:

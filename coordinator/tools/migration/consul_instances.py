@@ -29,7 +29,7 @@ RESERVED_CHECKS = (
     "_service_state",
     "consul.node",
 )
-"""Ids, up to a colon, of checks that the target makes itself. Those of the source get CHECK_PREFIX."""
+"""The check ids (before any colon) that the target reserves. A source check with such an id gets `CHECK_PREFIX`."""
 SERVICE_FIELDS = (
     *("ID", "Service", "Tags", "Address", "TaggedAddresses"),
     *("Port", "Ports", "Meta", "Weights", "EnableTagOverride"),
@@ -44,16 +44,16 @@ NOT_COMPARED_IN_CHECKS = (
 Entry = dict[str, Any]
 """An item of `health/service`."""
 Place = tuple[str, str]
-"""The node in the target, in small letters, and the id."""
+"""Identifies an instance by its node's name in the target, in lower case, and its service id."""
 
 
 class _Change(NamedTuple):
-    """The content of a step."""
+    """The `Step.content` of an instance: the requests that update its copy."""
 
     requests: list[tuple[str, dict[str, Any]]]
-    """Paths with their bodies."""
+    """The path and body of each PUT request."""
     otherwise: dict[str, Any] | None = None
-    """If they are refused, the copy to deregister, as it would look healthier than its original."""
+    """The copy to deregister if `requests` are refused, because it would look healthier than its original."""
 
 
 def _ill(entry: Entry) -> int:
@@ -63,7 +63,8 @@ def _ill(entry: Entry) -> int:
 
 
 def _node_name(name: str) -> str:
-    # Such names stand for callers here. A copy must not share its node with a program that has moved.
+    # Coordinator names the nodes of its own clients after their addresses, as in `ip-10-0-0-7`. Rename such a node, so
+    # that a copy never shares its node with a program that has moved to Coordinator.
     return f"{name}-imported" if name.lower().startswith("ip-") else name
 
 
@@ -103,7 +104,7 @@ def _registration(entry: Entry, *, original: bool) -> dict[str, Any]:
 
 
 def _flat(document: Mapping[str, Any], at: str) -> Iterator[tuple[str, object]]:
-    """Yields all fields with their paths. Versions of Consul differ in which empty ones they send."""
+    """Yields the non-empty fields with their paths. Consul versions differ in which empty fields they send."""
     for name, value in document.items():
         if name in ("Meta", "TaggedAddresses") and value:
             yield from ((f"{at}{name}.{key}", each) for key, each in value.items())
@@ -128,21 +129,21 @@ def _fields(entry: Entry | None, *, original: bool) -> dict[str, object] | None:
 
 
 class Instances:
-    """Nobody runs the checks of copies: they have the status that the source last showed."""
+    """Copies service instances. Their checks are not run in the target, and keep the last status from the source."""
 
     def __init__(self, source: Api, target: Api) -> None:
         self._source, self._target = source, target
         self._known: set[Place] = set()
-        """Those that were seen in the source."""
+        """The instances that this run has seen in the source."""
         self._bridged: set[tuple[object, ...]] = set()
-        """The endpoints of a bridge's copies in the target. It would remove a second copy."""
+        """The endpoints of a bridge's copies in the target. The bridge would remove imported duplicates."""
         self._unread: dict[str, str] = {}
-        """Why services can't be read, by their names."""
+        """The reason why each unreadable service can't be read, by service name."""
 
     def _both(
         self, omissions: list[str]
     ) -> tuple[dict[Place, Entry], dict[Place, Entry], set[str]]:
-        """Returns originals and copies, and the nodes of the target's other instances."""
+        """Returns the source's instances, their copies, and the target's nodes that have non-imported instances."""
         unread = self._unread = {}
         originals = {
             (_node_name(entry["Node"]["Node"]).lower(), entry["Service"]["ID"]): entry
@@ -158,19 +159,19 @@ class Instances:
                 copies[entry["Node"]["Node"].lower(), entry["Service"]["ID"]] = entry
             else:
                 taken.add(entry["Node"]["Node"].lower())
-        # Without its copies, it is not known what a write would replace.
+        # Also skip services that are unreadable in the target, because a write might replace unknown instances.
         unread |= unread_here
         originals = {p: e for p, e in originals.items() if e["Service"]["Service"] not in unread}
         copies = {p: e for p, e in copies.items() if e["Service"]["Service"] not in unread}
         return originals, copies, taken
 
     def plan(self, survey: Survey) -> None:
-        """Adds their steps to a survey."""
+        """Adds the steps for all instances to a survey."""
         originals, copies, taken = self._both(survey.omissions)
         for place, entry in sorted(originals.items()):
             step = self._step(place, entry, copies.get(place))
             if place in self._known and _label(place, copies.get(place, entry)) != step.label:
-                # Its id has moved to another service, in which it is new.
+                # The id now belongs to another service, so treat the instance as new.
                 step.action = Action.COPY
             if entry["Service"].get("Kind") not in (None, "", "typical"):
                 step.refusal = Refused("it belongs to the service mesh")
@@ -194,7 +195,8 @@ class Instances:
         old = None if copy is None else _registration(copy, original=False)
         action = action_for(exists=old is not None, equal=old == body)
         step = Step("instance", _label(place, entry), action)
-        # Only its removal is noticed: its content also changes with the other instances of its node.
+        # Constant hashes detect only that someone removed the copy. Edits can't be detected, because writing another
+        # instance on the same node also changes the copy's content.
         step.hashes = 0, None if copy is None else 0
         if (entry["Service"].get("Connect") or {}).get("Native"):
             step.loss = "not as a member of the service mesh"
@@ -203,7 +205,7 @@ class Instances:
         outputs = {_check_id(c["CheckID"]): c.get("Output") or "" for c in entry["Checks"] or ()}
         for check in body["Checks"]:
             check["Output"] = outputs[check["CheckID"]]
-        # Old checks go last, or the copy could be passing for a moment.
+        # Deregister obsolete checks last, or the copy could be passing for a moment.
         requests = [("catalog/register", body)] + [
             ("catalog/deregister", {"Node": place[0], "CheckID": check["CheckID"]})
             for check in (old["Checks"] if old else ())

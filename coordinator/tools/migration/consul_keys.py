@@ -26,9 +26,9 @@ from coordinator.tools.migration.systems import (
 from coordinator_common.sizes import size_text
 
 OPS_MAX = 63
-"""Old versions allow 64 in a transaction, and a trial adds one."""
+"""The maximum number of keys per transaction. Old Consul versions allow 64 operations, and a dry run adds one."""
 SIZE_BYTES_MAX = 500 * 1024
-"""Of the JSON of a transaction."""
+"""The maximum size of a transaction's JSON body."""
 NOT_COMPARED = ("CreateIndex", "ModifyIndex", "LockIndex", "Session", "Namespace", "Partition")
 NEVER = (1 << 63) - 1
 """An index that no key has."""
@@ -47,7 +47,7 @@ def _value_size(entry: dict[str, Any]) -> int:
 
 
 class Keys:
-    """Those with a prefix."""
+    """Copies and compares the keys that have a given prefix."""
 
     def __init__(self, source: Api, target: Api, prefix: str) -> None:
         self._source, self._target, self._prefix = source, target, prefix
@@ -60,7 +60,7 @@ class Keys:
         return ((key, one.get(key), other.get(key)) for key in sorted({*one, *other}))
 
     def plan(self, survey: Survey, value_size_bytes_max: int | None) -> None:
-        """Adds their steps to a survey."""
+        """Adds the steps for all keys to a survey."""
         locked, originals = 0, 0
         is_ephemeral = functools.cache(self._deletes_its_keys)
         for key, wanted, found in self._both(survey.omissions):
@@ -124,7 +124,7 @@ class Keys:
             self._require_copy(first.content, refusal)
 
     def _require_copy(self, op: dict[str, Any], otherwise: Refused) -> None:
-        """Raises Refused unless a key is as an operation sets it, as after an attempt whose answer was lost."""
+        """Raises Refused unless the key already has the value and flags of `op`, as after a write with a lost reply."""
         found = self._target.optional(f"kv/{quote(op['Key'])}")
         if not found:
             raise otherwise
@@ -144,7 +144,7 @@ class Keys:
 
     def views(self, omissions: list[str]) -> Iterator[View]:
         for key, *both in self._both(omissions):
-            # No value may be null or empty.
+            # A key without a value may have null or "" as its value, so ignore both.
             one, other = (
                 entry
                 and {

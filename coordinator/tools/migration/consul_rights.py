@@ -17,7 +17,7 @@ MANAGEMENT = "00000000-0000-0000-0000-000000000001"
 """The id of the policy that allows everything."""
 ACLS_OFF, NOT_FOUND, UNSUPPORTED = 401, 404, 501
 UNKNOWN = Rule("", "", "deny")
-"""Stands for rules in a form that is not understood here."""
+"""A placeholder for rules that this module can't interpret."""
 
 
 def understood(text: str) -> list[Rule]:
@@ -29,14 +29,14 @@ def understood(text: str) -> list[Rule]:
 
 
 def gaps_in(rules: Sequence[Rule], prefix: str, *, services: bool) -> Iterator[str]:
-    """Yields why rules may hide some of the keys with a prefix, or of the services."""
+    """Yields each reason why `rules` may hide keys under `prefix` or, with `services`, services and nodes."""
     if UNKNOWN in rules:
         yield "has a rule that may deny something"
     wanted = {"key": prefix} | ({"service": "", "node": ""} if services else {})
     for kind, start in wanted.items():
         own = [rule for rule in rules if rule.resource in (kind, f"{kind}_prefix")]
         covering = [r for r in own if r.resource != kind and start.startswith(r.name)]
-        # The rule with the longest prefix decides, and among equal ones that which denies.
+        # The rule with the longest prefix decides. If prefixes are equally long, `deny` wins.
         deciding = max(covering, key=lambda r: (len(r.name), r.policy == "deny"), default=None)
         if deciding is None or deciding.policy == "deny":
             yield f'has no rule that lets it read {kind}_prefix "{start}"'
@@ -46,11 +46,11 @@ def gaps_in(rules: Sequence[Rule], prefix: str, *, services: bool) -> Iterator[s
 
 
 def _rules_of_token(api: Api, token: dict[str, Any]) -> list[Rule]:
-    """Raises Rejected."""
+    """Returns the rules of a token's policies and roles. Raises Rejected if they can't be read."""
     links = list(token.get("Policies") or ())
     for role in token.get("Roles") or ():
         links += _read(api, "role", role["ID"]).get("Policies") or ()
-    # In the rules of a legacy token, each name is a prefix.
+    # A legacy token's rules treat every name as a prefix. They are not parsed, so any `deny` counts as a possible gap.
     rules = [UNKNOWN] * ("deny" in (token.get("Rules") or ""))
     for id in {link["ID"] for link in links}:
         if id == MANAGEMENT:
@@ -70,7 +70,7 @@ def _read(api: Api, kind: str, id: str) -> dict[str, Any]:
 
 
 def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Iterator[str]:
-    """Yields why listings may be incomplete. `vouched`: the user says that they aren't. Raises StoreError."""
+    """Yields each reason why listings may be incomplete. `vouched` is --token-reads-all. Raises StoreError."""
     if (account := api.own_account(prefix)) is not None:
         if not account["SeesAllKeys"] or (services and not account["SeesAllServices"]):
             yield f"the token for {api.name} may not read all keys{' and services' * services}"
@@ -88,19 +88,22 @@ def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Ite
     except Rejected as refusal:
         if not (vouched or refusal.status == ACLS_OFF or _is_older_and_open(api, refusal.status)):
             yield f"{api.name} has ACLs, and does not show what they hide from this caller: {advice}"
-    # The servers may have ACLs of which the agent does not know.
+    # The servers may enforce ACLs that the agent doesn't know of, so look for a service that always exists.
     if (services or not (token or vouched)) and SERVERS not in api.services([]):
         yield f"{api.name} does not list the service {SERVERS!r}, so its ACLs hide things: {advice}"
 
 
 def _is_older_and_open(api: Api, status: int) -> bool:
-    """Returns whether this is an older system that hides nothing. `status`: with which it refused to show rules."""
+    """Returns whether the server is an old release that can't show a token's rules, but hides nothing.
+
+    `status` is the HTTP status with which the server refused to show the rules.
+    """
     try:
         api.ask("GET", "acl/list")
     except Rejected as refusal:
         if refusal.status == UNSUPPORTED:
-            # Coordinator 0.2.0, which lists tokens to those who may do everything.
+            # This is Coordinator 0.2.0, which lists tokens only for callers with full permissions.
             return api.optional("acl/tokens") is not None
         return status == NOT_FOUND and refusal.status in (ACLS_OFF, NOT_FOUND)
-    # Consul before 1.4 lacks the newer endpoints, and has answered a management token.
+    # `acl/list` succeeds only for a management token. A 404 from the newer endpoints indicates Consul before 1.4.
     return status == NOT_FOUND

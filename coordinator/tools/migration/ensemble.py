@@ -20,7 +20,7 @@ from coordinator_common.tls import Tls
 CALL_S = 30.0
 SESSION_S = 30.0
 REQUEST_SIZE_BYTES_DEFAULT = (1 << 20) - 1
-"""The limit of both systems, unless it was changed."""
+"""The default limit on the size of a request, in both ZooKeeper and Coordinator."""
 BUILT_IN = "/zookeeper"
 _LOST = (
     exceptions.ConnectionLoss,
@@ -38,17 +38,17 @@ class Znode(NamedTuple):
     acl: list[Any]
     stat: Any
     children: list[str]
-    """Their paths."""
+    """The full paths of the children."""
 
 
 class Hidden(NamedTuple):
-    """A znode that can't be read, or not all of it."""
+    """A znode that can't be read, or can be read only in part."""
 
     why: str
 
 
 class _Request(NamedTuple):
-    """One of Coordinator's own requests, as kazoo sends it."""
+    """A request that only Coordinator supports, with the interface that kazoo needs to send it."""
 
     type: int
     body: bytes
@@ -64,10 +64,10 @@ class Ensemble:
     """A session with the servers of one side."""
 
     def __init__(self, name: str, client: Any) -> None:
-        """`name`: for messages. `client`: kazoo's."""
+        """`name` identifies this side in messages, and `client` is a `KazooClient`."""
         self.name, self.client = name, client
         self._too_large_bytes = math.inf
-        """The smallest request at which a server has closed the connection."""
+        """The size of the smallest request that has made a server close the connection."""
 
     @property
     def session(self) -> int:
@@ -87,7 +87,11 @@ class Ensemble:
             raise Refused(f"{self.name} answers {why}") from error
 
     def unless_too_large(self, size_bytes: int, setting: str, send: Callable[[], Any]) -> None:
-        """Makes a request that may exceed an unknown limit, at which a server only closes the connection."""
+        """Sends a request that may exceed the server's unknown size limit.
+
+        A server closes the connection on such a request, without an error message. If that happens twice to a request
+        above the default limit, this method raises Refused, naming `setting`.
+        """
         for _ in range(2 if size_bytes < self._too_large_bytes else 0):
             try:
                 self.result(send())
@@ -100,13 +104,13 @@ class Ensemble:
         raise Refused(f"{self.name} closes the connection at this size", {setting: size_bytes})
 
     def send(self, op: Op, body: bytes = b"") -> Any:
-        """Begins a request that ZooKeeper lacks."""
+        """Sends a request that only Coordinator supports, and returns kazoo's asynchronous result."""
         answer = self.client.handler.async_result()
         self.client._call(_Request(op, body), answer)
         return answer
 
     def limits(self) -> dict[str, int]:
-        """Returns the limits of Coordinator; none if its release does not tell them. Raises StoreError."""
+        """Returns Coordinator's size limits, or {} if its release does not report them. Raises StoreError."""
         try:
             told: dict[str, int] = json.loads(self.result(self.send(Op.LIMITS)))
         except Refused as refusal:
@@ -122,7 +126,7 @@ class Ensemble:
     def read(
         self, paths: Sequence[str], watch: Callable[[Any], None] | None = None
     ) -> list[Znode | Hidden | None]:
-        """Returns znodes; None for those that don't exist. Raises StoreError."""
+        """Returns the znode at each path, or None for a path that does not exist. Raises StoreError."""
         client = self.client
         asked = [
             (
@@ -135,7 +139,7 @@ class Ensemble:
         return [self._znode(path, *answers) for path, answers in zip(paths, asked, strict=True)]
 
     def acl_versions(self, paths: Sequence[str]) -> Iterator[int | None]:
-        """Yields the `aversion` of znodes; None for those that are missing or hidden. Raises StoreError."""
+        """Yields the ACL version of each znode, or None if it is missing or unreadable. Raises StoreError."""
         for answer in [self.client.exists_async(path) for path in paths]:
             try:
                 stat = self.result(answer)
@@ -152,7 +156,7 @@ class Ensemble:
                 return None
             denied = isinstance(refusal.__cause__, exceptions.NoAuthError)
             return hidden if denied else Hidden(str(refusal))
-        # Without the right ADMIN, digests are masked.
+        # ZooKeeper masks digests for callers without the ADMIN permission, so this ACL can't be copied.
         if any(each.id.scheme == "digest" and each.id.id.endswith(":x") for each in acl):
             return hidden
         children = (f"{path.rstrip('/')}/{name}" for name in names)
@@ -174,7 +178,7 @@ def login_refused(name: str, auth: Sequence[tuple[str, str]]) -> StoreError:
 def connected(
     name: str, endpoints: Sequence[str], tls: Tls | None, auth: Sequence[tuple[str, str]]
 ) -> Iterator[Ensemble]:
-    """Opens a session. `auth`: schemes with their credentials. Raises StoreError."""
+    """Opens a session. `auth` holds pairs of a scheme and its credentials. Raises StoreError."""
     files = tls or Tls()
     # kazoo's own messages would only repeat the error.
     logging.getLogger("kazoo").addHandler(logging.NullHandler())

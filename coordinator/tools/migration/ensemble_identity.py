@@ -29,7 +29,7 @@ REPLY_SIZE_BYTES_MAX = 64
 
 
 def _exchange(link: socket.socket, request: bytes) -> bytes:
-    """Returns the reply. Raises OSError."""
+    """Sends a request and returns the reply. Raises OSError."""
     link.sendall(len(request).to_bytes(4) + request)
     with link.makefile("rb") as replies:
         size = int.from_bytes(replies.read(4))
@@ -62,7 +62,7 @@ class Servers(NamedTuple):
                 link.settimeout(CALL_S)
                 request = Connect(0, 0, SESSION_MS, id, password, False).serialize()
                 reply: Connect = Connect.deserialize(_exchange(link, bytes(request)), 0)[0]
-                # With authentication on, a session of Coordinator begins with its login.
+                # With authentication on, Coordinator creates the session only when the client logs in.
                 for scheme, credentials in () if session else self.auth:
                     login = Auth(0, scheme, credentials).serialize()
                     answer = _exchange(link, struct.pack("!ii", AUTH_XID, Auth.type) + login)
@@ -87,7 +87,7 @@ class Servers(NamedTuple):
         return reply and reply.time_out > 0 and reply.session_id == session.session_id
 
     def of_one_cluster(self, warn: Callable[[str], None]) -> Servers:
-        """Returns those that are known to be one cluster. Raises StoreError if one belongs to another."""
+        """Returns the servers that answer, after checking that they form one ensemble. Raises StoreError if not."""
         if len(self.endpoints) == 1:
             return self
         first, session = self._open()
@@ -95,7 +95,7 @@ class Servers(NamedTuple):
         for endpoint in (each for each in self.endpoints if each != first):
             resumed = self._resumes(endpoint, session)
             if resumed is False:
-                # The session may have expired while other servers were waited for.
+                # Retry with a new session: the first may have expired while waiting for other servers.
                 _, session = self._replace(endpoints=usable)._open()
                 resumed = self._resumes(endpoint, session)
             if resumed is False:
@@ -107,7 +107,7 @@ class Servers(NamedTuple):
         return self._replace(endpoints=usable)
 
     def is_same(self, other: Servers) -> bool:
-        """Returns whether both are known to be one cluster. Raises StoreError."""
+        """Returns whether `self` and `other` are known to be the same ensemble. Raises StoreError."""
         _, session = self._open()
         answers = (other._resumes(endpoint, session) for endpoint in other.endpoints)
         return next((each for each in answers if each is not None), False)

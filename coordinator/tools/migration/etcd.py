@@ -31,15 +31,15 @@ from coordinator_common.prefixes import prefix_end
 from coordinator_common.service_rules import service_of_foreign_key
 
 OPS_MAX = 100
-"""Operations in one transaction; etcd's limit is 128."""
+"""The maximum number of operations in one transaction; etcd's limit is 128."""
 SIZE_BYTES_MAX = 1024 * 1024
-"""The size of one transaction; etcd's limit for a request is 1.5 MiB."""
+"""The maximum size of one transaction; etcd's limit for a request is 1.5 MiB."""
 IDLE_S = 0.1
 REVISIONS_AHEAD_MAX = 1000
 OWN_KEYS = b"/system/"
-"""Coordinator's own keys, which an import only deletes if its prefix asks for them."""
+"""The prefix of Coordinator's internal keys. An import deletes them only if --prefix begins with this prefix."""
 FOREIGN_SERVICES_MAX = 10
-"""Services whose foreign keys are named."""
+"""The maximum number of services for which `_collisions` yields a separate note."""
 NOT_COMPARED = ("create_revision", "mod_revision", "version")
 
 Key = mvcc_pb2.KeyValue
@@ -77,7 +77,7 @@ def _delete(key: bytes, *, expected: bool) -> Step:
 
 
 def _collisions(foreign: dict[str, list[bytes]]) -> Iterator[str]:
-    """Yields notes on keys that are below the prefixes of services, and are none of the catalog's."""
+    """Yields warnings about keys that lie under a service's reserved prefix, but don't belong to the catalog."""
     for name, keys in islice(foreign.items(), FOREIGN_SERVICES_MAX):
         more = f" and {len(keys) - 1} more keys are" if keys[1:] else " is"
         yield (
@@ -100,24 +100,24 @@ def _fields(kv: Key | None) -> dict[str, object] | None:
 
 
 class Stores:
-    """Implements `Systems`, until `close`."""
+    """Implements `Systems` for etcd's API. Call `close` to release its threads and connections."""
 
     things = "keys"
     blind_spots = "revisions, versions, history, users, roles, leases without keys, and the full TTL of leases"
 
     def __init__(self, source: Store, target: Store, prefix: bytes, *, importing: bool) -> None:
-        """`importing`: the target is Coordinator."""
+        """`importing` is True if the target is Coordinator."""
         self._source, self._target, self._importing = source, target, importing
         self.source, self.target = source.name, target.name
         self._prefix, self._bounds = prefix, bounds(prefix)
         self._spares_own = importing and not prefix.startswith(OWN_KEYS)
         self._leases = Leases(source, target)
         self._events: queue.Queue[list[mvcc_pb2.Event] | StoreError] | None = None
-        """Of the present watch."""
+        """The event queue of the current watch on the source, or None if no watch runs."""
         self.revision = 0
 
     def check_clusters(self) -> None:
-        """Raises StoreError unless each side is one cluster, and not the other's."""
+        """Raises StoreError if one side's endpoints span several clusters, or both sides are the same cluster."""
         cluster_id = self._source.identify(*self._bounds)
         if cluster_id == self._target.identify(*self._bounds) and cluster_id:
             raise StoreError(SAME)
@@ -129,7 +129,10 @@ class Stores:
         self._target.close()
 
     def _pairs(self) -> Iterator[tuple[bytes, Key | None, Key | None]]:
-        """Yields each key as it is in the source at `revision` and in the target, ascending; None: it is missing."""
+        """Yields each key in ascending order, with its entries in the source (at `revision`) and in the target.
+
+        An entry is None if that side lacks the key.
+        """
         source = self._source.keys(*self._bounds, self.revision)
         target = self._target.keys(*self._bounds)
         one, other = next(source, None), next(target, None)
@@ -184,7 +187,7 @@ class Stores:
         self.revision = events[-1].kv.mod_revision
         puts = [event.kv for event in events if event.type == mvcc_pb2.Event.PUT]
         deleted = (event.kv.key for event in events if event.type != mvcc_pb2.Event.PUT)
-        # Someone else may have written one of these keys.
+        # Read each key from the target, because another client may have written it there.
         steps = [_put(kv, self._found(kv.key)) for kv in puts]
         return Survey(steps + [_delete(key, expected=True) for key in deleted])
 
@@ -192,7 +195,7 @@ class Stores:
         try:
             return next(self._target.keys(key, b""), None)
         except Refused:
-            # The write is refused, too, and that is reported.
+            # Ignore the error: the write of this key will be refused too, and reported then.
             return None
 
     def _watch(self, out: queue.Queue[list[mvcc_pb2.Event] | StoreError], revision: int) -> None:
@@ -208,7 +211,7 @@ class Stores:
         except StoreError as error:
             passed_on(error)
         except ValueError as error:
-            # What grpc raises for a channel that is closed.
+            # grpc raises ValueError if the channel has been closed.
             passed_on(StoreError(f"{self.source} can't be watched: {error}"))
 
     def space(self) -> Space | None:
@@ -249,16 +252,16 @@ class Stores:
             if len(steps) > 1:
                 raise
             if self._found(new[0].key) is None:
-                # It may still fit into a request without a condition.
+                # The key and value may still fit into a request without a condition.
                 return self._target.write(ops)
-        # An attempt whose answer was lost may have written it.
+        # The key exists, but an earlier attempt whose reply was lost may have written it, so compare the content.
         found = self._found(new[0].key) if len(steps) == 1 else None
         if found is None or (found.value, found.lease) != (new[0].value, new[0].lease):
             raise taken(self.target)
         return None
 
     def _needs(self, put: kv_pb2.PutRequest) -> dict[str, int]:
-        """Finds out which settings a key exceeds, as etcd's API has one error for both."""
+        """Probes whether a put exceeds the key size limit or the request size limit; both give the same error."""
         needs = {}
         for setting, least, probe in (
             ("key_size_bytes_max", len(put.key), kv_pb2.PutRequest(key=put.key)),

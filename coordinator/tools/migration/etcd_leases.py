@@ -11,22 +11,23 @@ from coordinator.tools.migration.systems import Interrupted, StoreError
 
 PERIOD_S = 0.5
 TTL_S_MIN = 5
-"""The shortest TTL in the target."""
+"""The minimum TTL with which a lease is granted in the target."""
 MARGIN_S = 6.0
-"""A copy with less time left is renewed as long as it is needed, whatever its original has left."""
+"""A copied lease that is still needed is renewed when it has less time left than this, regardless of its original."""
 
 
 class _Copy(NamedTuple):
     due_at: float
-    """When it is to be compared with its original."""
+    """When the remaining TTL of the copied lease is next compared with the original's."""
     ends_at: float
-    """It does not expire before."""
+    """The earliest time at which the copied lease can expire."""
 
 
 class Leases:
     """Grants the source's leases in the target, and renews them in a thread until `close`.
 
-    A renewal gives a copy its whole TTL, so there is none unless the original would outlive the copy.
+    A renewal resets a copied lease to its full TTL, which may exceed the original's remaining time. So a copy is
+    renewed only if it would expire before its original, or within `MARGIN_S`.
     """
 
     def __init__(self, source: Store, target: Store) -> None:
@@ -35,16 +36,19 @@ class Leases:
         self._closed = threading.Event()
         self._failure: StoreError | None = None
         self._lost = False
-        """Whether a copy has ended with its keys, although they are needed."""
+        """Whether a copied lease has expired too early, which deleted keys that are still needed."""
         self.following = False
-        """Whether leases end with their originals. Otherwise, the keys of a past revision must stay to be compared."""
+        """Whether a copied lease may expire once its original has expired.
+
+        If False, all copies are kept alive, so that their keys can be compared with a past revision of the source.
+        """
         threading.Thread(target=self._keep, daemon=True).start()
 
     def close(self) -> None:
         self._closed.set()
 
     def start_over(self) -> None:
-        """To be called before all keys are read and written again."""
+        """Resets the state. Call this before all keys are read and written again."""
         self.following = self._lost = False
 
     def check(self) -> None:
@@ -55,7 +59,10 @@ class Leases:
             raise Interrupted(f"a lease has ended in {self._target.name} before its original")
 
     def grant(self, lease: int) -> None:
-        """Grants a lease with its remaining TTL; also one that has ended, or its keys would stay for ever."""
+        """Grants a lease in the target, with the TTL that remains in the source.
+
+        An expired lease is granted too, because its keys would never be deleted if they were copied without a lease.
+        """
         if lease and lease not in self._copies:
             ttl_s, began = max(self._source.remaining_ttl(lease), TTL_S_MIN), time.monotonic()
             self._note(lease, began + self._target.grant(lease, ttl_s))
@@ -81,7 +88,7 @@ class Leases:
         except StoreError as error:
             self._failure = error
         except ValueError:
-            # What grpc raises for a channel that is closed.
+            # grpc raises ValueError if the channel has been closed.
             if not self._closed.is_set():
                 raise
 
@@ -90,7 +97,7 @@ class Leases:
         left_s = copy.ends_at - time.monotonic()
         if self.following and original_s < 0:
             self._copies.pop(lease, None)
-        # Stores round a TTL to whole seconds.
+        # Tolerate a difference of two seconds, because stores round TTLs to whole seconds.
         elif left_s < MARGIN_S or original_s > left_s + 2:
             self.renew(lease)
         else:

@@ -30,7 +30,7 @@ RETRY_TIMEOUT_S = 30.0
 RETRY_S = 0.5
 PAGE_KEYS = 500
 PAGE_SIZE_BYTES_MAX = 256 * 1024 * 1024
-"""The largest reply. Where keys are larger than that allows, pages have fewer."""
+"""The maximum size of a reply. If a page exceeds it, the page is requested again with fewer keys."""
 _TEMPORARY = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
 _BUSY = "too many requests"
 
@@ -48,7 +48,7 @@ class TooLarge(Refused):
 
 
 class Store:
-    """A store. Several threads may use it.
+    """A thread-safe client for one cluster with etcd's API.
 
     If an endpoint fails, calls are repeated at another one. So a write may be applied twice, which is harmless.
     """
@@ -60,7 +60,7 @@ class Store:
         encryption: Secured | None = None,
         login: tuple[str, str] | None = None,
     ) -> None:
-        """`name`: that of the store in messages. `encryption`: None: none. `login`: a user and its password."""
+        """`name` is used in messages. `encryption` is None without TLS. `login` is a user name and password."""
         self.name = name
         options = (("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),)
         credentials = encryption.credentials if encryption else None
@@ -73,7 +73,7 @@ class Store:
         self._unchecked: set[int] = set()
         """The endpoints that did not answer `identify`."""
         self._readable = b""
-        """A key that may be read."""
+        """A key that the user may read, which `_header` uses to probe an endpoint."""
         self._cluster_id = 0
         self._revision = 0
         """The highest revision that the store has reported."""
@@ -92,7 +92,7 @@ class Store:
         )
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
-        """Logs in if that is due. Raises grpc.RpcError."""
+        """Returns the gRPC metadata with the token, logging in first if necessary. Raises grpc.RpcError."""
         if (token := self._token) is None:
             assert self._login is not None
             request = auth_pb2.AuthenticateRequest(name=self._login[0], password=self._login[1])
@@ -107,7 +107,7 @@ class Store:
         return token
 
     def identify(self, start: bytes, end: bytes) -> int:
-        """Returns the id of the cluster. Raises StoreError if the endpoints belong to several, or refuse the range."""
+        """Returns the cluster id. Raises StoreError if the endpoints span several clusters or refuse the range."""
         self._readable = start
         found: dict[int, str] = {}
         usable = None
@@ -129,7 +129,7 @@ class Store:
         return self._cluster_id
 
     def _header(self) -> Any:
-        """Asks the present endpoint alone. Raises grpc.RpcError."""
+        """Returns a response header from the current endpoint, without retries. Raises grpc.RpcError."""
         request = kv_pb2.RangeRequest(key=self._readable, count_only=True, serializable=True)
         stub = self._stub("unary_unary", "KV/Range", type(request))
         return stub(request, timeout=IDENTIFY_S, metadata=self._metadata()).header
@@ -139,7 +139,7 @@ class Store:
         while True:
             try:
                 if (at := self._at) in self._unchecked:
-                    # Before it gets a write.
+                    # Verify the endpoint's cluster before sending it a request that may write.
                     self._check(self._header())
                     self._unchecked.discard(at)
                 stub = self._stub("unary_unary", method, type(request))
@@ -178,7 +178,7 @@ class Store:
         self._cluster_id = header.cluster_id or self._cluster_id
 
     def space(self) -> Space | None:
-        """Returns None if the store does not tell its quota."""
+        """Returns the store's size and quota, or None if the store does not report a quota."""
         try:
             status = self._call("Maintenance/Status", maintenance_pb2.StatusRequest())
         except Refused:
@@ -193,7 +193,7 @@ class Store:
         request = kv_pb2.RangeRequest(key=start, range_end=end, count_only=True)
         revision: int = self._call("KV/Range", request).header.revision
         if revision < known:
-            # An etcd that is created again with the same settings has the same cluster id.
+            # The cluster id can't reveal this, because an etcd that is recreated with the same settings keeps its id.
             raise Replaced(
                 f"{self.name} was at revision {known} and is at {revision}: it was created again or restored. "
                 "Check its keys; --overwrite copies all of them again"
@@ -202,7 +202,10 @@ class Store:
         return revision
 
     def keys(self, start: bytes, end: bytes, revision: int = 0) -> Iterator[mvcc_pb2.KeyValue]:
-        """Yields the keys of a range at a revision, ascending; 0: each page at the newest. Raises StoreError."""
+        """Yields the keys of a range at `revision`, in ascending order. Raises StoreError.
+
+        If `revision` is 0, each page is read at the latest revision.
+        """
         limit = PAGE_KEYS
         while True:
             request = kv_pb2.RangeRequest(key=start, range_end=end, limit=limit, revision=revision)
@@ -222,24 +225,24 @@ class Store:
     def write(self, ops: Sequence[kv_pb2.RequestOp]) -> None:
         """Applies operations in one transaction."""
         if len(ops) == 1 and ops[0].HasField("request_put"):
-            # The largest value that a store accepts does not fit into a transaction.
+            # Use a plain put, because the largest value that a store accepts does not fit into a transaction.
             self._call("KV/Put", ops[0].request_put)
         else:
             self._call("KV/Txn", kv_pb2.TxnRequest(success=ops))
 
     def write_unless(self, keys: Sequence[bytes], ops: Sequence[kv_pb2.RequestOp]) -> bool:
-        """Applies operations in one transaction unless one of some keys exists. Returns whether it did."""
+        """Applies operations in one transaction unless any of `keys` exists. Returns whether they were applied."""
         absent = [kv_pb2.Compare(key=key, target=kv_pb2.Compare.VERSION, version=0) for key in keys]
         return bool(self._call("KV/Txn", kv_pb2.TxnRequest(compare=absent, success=ops)).succeeded)
 
     def try_out(self, ops: Sequence[kv_pb2.RequestOp]) -> None:
-        """Lets the store check the sizes of operations and the permissions, in the branch that is not taken."""
+        """Has the store check sizes and permissions of `ops`, in a transaction branch that never runs."""
         self._call("KV/Txn", kv_pb2.TxnRequest(failure=ops))
 
     # --- leases ---------------------------------------------------------------------------------------
 
     def remaining_ttl(self, lease: int) -> int:
-        """Returns the remaining TTL of a lease in seconds; negative: it has ended."""
+        """Returns the remaining TTL of a lease in seconds, or a negative number if the lease has expired."""
         request = lease_pb2.LeaseTimeToLiveRequest(ID=lease)
         left: int = self._call("Lease/LeaseTimeToLive", request).TTL
         return left
@@ -257,7 +260,7 @@ class Store:
         return ttl_s
 
     def renew(self, lease: int) -> int:
-        """Renews a lease. Returns its TTL in seconds; 0: it has ended."""
+        """Renews a lease. Returns its TTL in seconds, or 0 if the lease has expired."""
         method, request = "Lease/LeaseKeepAlive", lease_pb2.LeaseKeepAliveRequest(ID=lease)
         deadline = 0.0
         while True:
@@ -287,14 +290,14 @@ class Store:
     def _watch(self, start: bytes, end: bytes, revision: int) -> Iterator[list[mvcc_pb2.Event]]:
         create = watch_pb2.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
         stub = self._stub("stream_stream", "Watch/Watch", watch_pb2.WatchRequest)
-        # With this, a member without a leader ends the stream, and the next endpoint is used.
+        # With `hasleader`, a member without a leader ends the stream, and the next endpoint is used.
         metadata = (("hasleader", "true"), *self._metadata())
         call = stub(iter([watch_pb2.WatchRequest(create_request=create)]), metadata=metadata)
         try:
             for response in call:
                 self._check(response.header)
                 if response.created and response.header.revision < revision - 1:
-                    # This member lags behind, or the store was restored to an earlier state.
+                    # Either this member lags, or the store was restored; `revision` raises in the second case.
                     self.revision(start, end)
                 if response.canceled:
                     why = response.cancel_reason or "its history was compacted"

@@ -15,7 +15,7 @@ PROGRESS_S = 5.0
 
 
 class Report:
-    """The terminal."""
+    """Prints results, warnings and progress, and asks the user for confirmation."""
 
     def __init__(self) -> None:
         self._warned: set[str] = set()
@@ -27,18 +27,18 @@ class Report:
         click.echo(visible(line), err=True)
 
     def warn(self, line: str) -> None:
-        """Prints a line unless it was printed before: while changes are followed, each round finds the same."""
+        """Prints a warning only once, because every round of following changes finds the same problems."""
         if line not in self._warned:
             self._warned.add(line)
             self.status(line)
 
     def confirms(self, question: str) -> bool:
-        """Asks the user; returns False if there is none."""
+        """Asks a yes-or-no question. Returns False if standard input is not a terminal."""
         return sys.stdin.isatty() and click.confirm(visible(question), err=True)
 
     @contextlib.contextmanager
     def progress(self, doing: str, total: int = 0) -> Iterator[Callable[[int], None]]:
-        """Prints a count at intervals, also while it stands still. Yields the function that adds to it."""
+        """Prints a progress counter periodically, even if it is unchanged. Yields a function that increases it."""
         done, ended = 0, threading.Event()
 
         def advance(count: int) -> None:

@@ -11,24 +11,24 @@ from coordinator.errors import CoordinatorError
 
 
 class StoreError(CoordinatorError):
-    """The copy can't go on. The message is for users, and names the side."""
+    """The migration can't continue. The message is for users, and says whether the source or the target failed."""
 
 
 class Interrupted(StoreError):
-    """A connection or a part of history was lost. The copy goes on by reading both sides again."""
+    """A connection or a part of history was lost. The migration recovers by reading both sides again."""
 
 
 class Refused(StoreError):
-    """A side refuses a request. If that was to write an item, the copy goes on without it."""
+    """A side refuses a request. If the request wrote an item, the migration continues without that item."""
 
     def __init__(self, reason: str, needs: Mapping[str, int] | None = None) -> None:
-        """`needs`: the settings of the target that are too small, each with the least value that would do."""
+        """`needs` maps each setting of the target that is too small to the smallest value that would suffice."""
         super().__init__(reason)
         self.needs = needs or {}
 
 
 class Action(enum.Enum):
-    """What makes an item of the target equal to that of the source."""
+    """The operation that makes an item in the target match the source."""
 
     COPY = "copy"
     CHANGE = "change"
@@ -38,27 +38,30 @@ class Action(enum.Enum):
 
 @dataclass(slots=True)
 class Step:
-    """What is to be done about one item."""
+    """The planned action for one item: a key, a znode or a service instance."""
 
     kind: str
-    """Such as `key`."""
+    """The type of the item, such as `key`."""
     label: str
-    """Tells it from all others of its kind."""
+    """The item's printable name, which is unique within its kind."""
     action: Action
     content: Any = None
-    """What `Systems.write` needs; None: there is nothing to write."""
+    """The protocol-specific payload for `Systems.write`, or None if there is nothing to write."""
     size_bytes: int = 0
-    """By how much the target's keys and values grow."""
+    """The number of bytes that this step adds to the target's keys and values."""
     refusal: Refused | None = None
     """Set if it is known beforehand that the item can't be copied."""
     loss: str = ""
-    """What the copy will lack."""
+    """A description of the data that the copy will lack; empty if the copy is complete."""
     expected: bool = False
-    """Whether this deletion is known to repeat one in the source. Others may be held back."""
+    """Whether this step mirrors a deletion that was observed in the source. Other deletions may be held back."""
     if_absent: bool = False
-    """Whether the write of a key must be refused if the target has got another one of that name meanwhile."""
+    """Whether the write must fail if the key has been created in the target since the survey."""
     hashes: tuple[int, int | None] | None = None
-    """Of the item's content in the source, and in the target if it is there. None: its copy can end by itself."""
+    """The hashes of the item's content in the source and in the target, which reveal edits by other clients.
+
+    The second hash is None if the target lacks the item. The whole field is None if the copy can expire by itself.
+    """
 
     @property
     def name(self) -> str:
@@ -66,7 +69,7 @@ class Step:
 
 
 def taken(target: str) -> Refused:
-    """Returns the refusal for an item that is not this run's to replace."""
+    """Returns the refusal for an item that another client has written in the target."""
     return Refused(f"someone else has written it in {target}; --overwrite replaces it")
 
 
@@ -81,17 +84,20 @@ class Survey:
 
     steps: list[Step] = field(default_factory=list)
     occupied: int = 0
-    """The items of the target that may only be touched with `--overwrite`."""
+    """The number of existing items in the target that may only be touched with `--overwrite`."""
     omissions: list[str] = field(default_factory=list)
-    """Why there may be items that were not seen."""
+    """The reasons why the survey may have missed items, such as ACLs that hide them."""
     notes: list[str] = field(default_factory=list)
-    """What users should know of this data."""
+    """Remarks about the data, which are printed in the final report."""
     lacking: dict[str, str] = field(default_factory=dict)
-    """The kinds of items that the user has selected, but of which the source has none, each with a message."""
+    """A message for each kind of item for which the user's selection matches nothing in the source."""
 
 
 class View(NamedTuple):
-    """An item with all fields that each side returns, apart from the documented ones; None: it is not there."""
+    """An item's fields in the source and in the target, for the final comparison.
+
+    Fields that are documented as not copied are left out. `source` or `target` is None if that side lacks the item.
+    """
 
     name: str
     source: Mapping[str, object] | None
@@ -99,7 +105,7 @@ class View(NamedTuple):
 
 
 class Unseen(NamedTuple):
-    """What a comparison could not read. `name`: of the item, if that is known."""
+    """Data that the comparison could not read. `name` is the affected item, or empty if that is unknown."""
 
     why: str
     name: str = ""
@@ -120,39 +126,39 @@ class Systems(Protocol):
 
     source: str
     target: str
-    """Their names in messages."""
+    """`source` and `target` are the names of the two sides in messages."""
     things: str
-    """What their items are called."""
+    """The plural noun for the items in messages, such as `keys`."""
     blind_spots: str
-    """What is neither copied nor compared."""
+    """A text for the final report that lists the data which is neither copied nor compared."""
     revision: int
-    """That of the source at which it was last read; 0: it has none."""
+    """The revision at which the source was last read, or 0 if its protocol has no revisions."""
 
     def survey(self, advance: Callable[[int], None]) -> Survey:
-        """Reads all of both sides, and writes nothing. Reports how many more items it has read."""
+        """Reads both sides completely, without writing. Calls `advance` with each number of newly read items."""
         ...
 
     def changes(self) -> Survey:
-        """Like `survey`, for what has changed since. Waits a moment if nothing has."""
+        """Like `survey`, but covers only the changes since the last read. Waits briefly if there are none."""
         ...
 
     def space(self) -> Space | None:
-        """Returns None if the target does not tell."""
+        """Returns the target's size and size limit, or None if the target does not report them."""
         ...
 
     def write(self, steps: Sequence[Step], *, trial: bool) -> Outcomes:
-        """Carries out steps. `trial`: only finds out which of them the target would refuse."""
+        """Carries out steps. With `trial`, only finds out which steps the target would refuse."""
         ...
 
     def views(self) -> Iterator[View | Unseen]:
-        """Reads both sides again, without the conversions of `survey`, so that what those lose shows."""
+        """Rereads both sides for comparison. It skips the conversions of `survey`, to reveal any data they lose."""
         ...
 
 
 def write_in_groups(
     groups: Iterable[Sequence[Step]], write: Callable[[Sequence[Step]], None]
 ) -> Outcomes:
-    """Writes each group at once; one that is refused in halves, to find the steps that are to blame."""
+    """Writes each group in one call. A refused group is bisected to find the steps that cause the refusal."""
     for group in groups:
         try:
             write(group)

@@ -28,19 +28,19 @@ from coordinator.tools.migration.systems import (
 ATTEMPTS_MAX = 10
 RETRY_S = 2.0
 DELETIONS_MAX = 100
-"""More need a confirmation."""
+"""Deleting more items than this unexpectedly always needs a confirmation."""
 DELETIONS_FEW = 10
-"""More need one if they are most of the target."""
+"""Deleting more items than this unexpectedly needs a confirmation if they are the majority of the target's items."""
 DIFFERENCES_MAX = 50
-"""Differences that are printed; all are counted."""
+"""The maximum number of differences that are printed. Further differences are only counted."""
 SPARED_MAX = 5
-"""Items of others that are named."""
+"""The maximum number of other clients' items that the final report lists by name."""
 T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class Options:
-    """What the user asks for."""
+    """The command-line options that all imports and exports share."""
 
     once: bool = False
     overwrite: bool = False
@@ -49,13 +49,13 @@ class Options:
 
 
 def stop_on_signals() -> threading.Event:
-    """Returns an event that the next SIGINT or SIGTERM sets. A further one ends the process."""
+    """Returns an event that the next SIGINT or SIGTERM sets. A second signal ends the process."""
     stop, numbers = threading.Event(), (signal.SIGINT, signal.SIGTERM)
 
     def notice(*_: object) -> None:
         for number in numbers:
             signal.signal(number, signal.SIG_DFL)
-        # Not in this thread, which may hold the lock of the event.
+        # Set the event from another thread, because the interrupted thread may hold the event's lock.
         threading.Thread(target=stop.set).start()
 
     for number in numbers:
@@ -64,7 +64,7 @@ def stop_on_signals() -> threading.Event:
 
 
 def mass_deletion(steps: Sequence[Step]) -> int:
-    """Returns the number of unexpected deletions if they look like the work of a wrong or empty source; else 0."""
+    """Returns the number of unexpected deletions if they suggest a wrong or empty source, and otherwise 0."""
     counts = Counter((step.kind, step.action) for step in steps if not step.expected)
     deletions = {kind: count for (kind, action), count in counts.items() if action is Action.DELETE}
     for kind, deleted in deletions.items():
@@ -76,7 +76,10 @@ def mass_deletion(steps: Sequence[Step]) -> int:
 
 
 def difference_of(view: View) -> str:
-    """Returns how an item differs; empty: not at all. Of the values, which may be secret, it shows only numbers."""
+    """Describes how an item differs between the sides, or returns "" if it is equal.
+
+    Only numeric values are shown, because other values may be secret.
+    """
     _, source, target = view
     if source is None or target is None:
         return (
@@ -92,13 +95,13 @@ def difference_of(view: View) -> str:
 
 
 class Transfer:
-    """One run of a command."""
+    """One run of an import or export."""
 
     def __init__(self, systems: Systems, options: Options, report: Report) -> None:
         self._systems, self._options, self._report = systems, options, report
         self._deletions_max = options.allow_deletions
         self._left_out: dict[str, str] = {}
-        """The reasons, by the names of items."""
+        """The reason why each skipped item was not copied, by item name."""
         self._needs: dict[str, int] = {}
         self._omissions: list[str] = []
         """The reasons why the last complete survey may have missed items."""
@@ -110,15 +113,15 @@ class Transfer:
         self._own: set[str] = set()
         """Without `overwrite`, the names of the items that this run may change and delete in the target."""
         self._unconfirmed: set[str] = set()
-        """Those of them whose first write may not have been applied, so that they may be of others after all."""
+        """The items in `_own` whose first write is unconfirmed. Another client may have created them instead."""
         self._copied: dict[str, int] = {}
-        """The hashes of what this run has certainly left in the target, by the names of items."""
+        """The content hash of each item that this run is known to have stored in the target, by item name."""
         self._followed = self._deleted = 0
 
     def run(self, stopper: Callable[[], threading.Event] = stop_on_signals) -> bool:
         """Returns whether the target is a complete copy; in a dry run, whether it would be. Raises StoreError.
 
-        `stopper` returns the event that ends the following of changes.
+        `stopper` returns an event; the run follows changes until that event is set.
         """
         survey = self._with_retries(lambda again: self._survey())
         self._lacking = survey.lacking
@@ -131,21 +134,21 @@ class Transfer:
         stop = None if self._options.once else stopper()
         copied = self._with_retries(lambda again: self._copy(self._survey() if again else survey))
         self._deletions_max = self._options.allow_deletions
-        notes, survey = survey.notes, Survey()  # It holds all values.
+        notes, survey = survey.notes, Survey()  # Frees the values that the survey holds.
         summary = f"copied {copied} {self._systems.things}"
         self._report.status(summary)
         if stop is not None:
             for lack in self._lacking.values():
                 self._report.warn(f"{lack} so far")
             self._follow(stop)
-            # Not every change causes an event, and the last ones may not have arrived.
+            # Read everything once more: some changes cause no event, and the last events may not have arrived.
             self._with_retries(lambda again: self._catch_up(self._survey()))
             unit = "revisions" if self._systems.revision else "changes"
             summary += f", followed {self._followed} {unit}"
         return self._with_retries(lambda again: self._compare(summary, notes, again))
 
     def _with_retries(self, attempt: Callable[[bool], T]) -> T:
-        """Calls `attempt` until it is not interrupted. Its argument tells whether it was."""
+        """Calls `attempt`, and retries if it raises Interrupted. The argument of `attempt` is True on a retry."""
         for number in range(ATTEMPTS_MAX - 1):
             try:
                 return attempt(number > 0)
@@ -163,7 +166,7 @@ class Transfer:
     # --- deciding -------------------------------------------------------------------------------------
 
     def _obstacles(self, survey: Survey) -> Iterator[str]:
-        """Yields the reasons not to begin."""
+        """Yields each reason why the copying must not start."""
         target, things = self._systems.target, self._systems.things
         if survey.occupied and not self._options.overwrite:
             yield f"{target} has {survey.occupied} {things} there already; --overwrite replaces them"
@@ -190,7 +193,7 @@ class Transfer:
         return f"the setting {setting} of {self._systems.target} is too small: it must be at least {needed}"
 
     def _notice_edits(self, steps: Sequence[Step]) -> None:
-        """Leaves out the copies that others have changed or deleted since; with `overwrite`, names them."""
+        """Skips items whose copies another client has changed or deleted. With `overwrite`, only warns about them."""
         edited = f"someone has changed or deleted its copy in {self._systems.target}"
         for step in steps:
             copied = self._copied.get(step.name)
@@ -206,7 +209,7 @@ class Transfer:
                 self._own.discard(step.name)
 
     def _permitted(self, steps: Sequence[Step]) -> Iterator[Step]:
-        """Keeps a run without `overwrite` from deleting and replacing what others have written since it began."""
+        """Filters the steps of a run without `overwrite`, so that they don't touch items written by other clients."""
         for step in steps:
             name = step.name
             if name in self._unconfirmed:
@@ -214,7 +217,7 @@ class Transfer:
                 if step.action is not Action.KEEP:
                     self._own.discard(name)
             if step.action is Action.COPY and step.refusal is None:
-                # Before the write, which may be applied although it is interrupted.
+                # Record the ownership before the write, because an interrupted write may still be applied.
                 self._own.add(name)
                 if step.kind == "key":
                     step.if_absent = True
@@ -245,7 +248,7 @@ class Transfer:
         done, trial = [], self._options.dry_run
         due = [step for step in steps if step.refusal is None and step.content is not None]
         for step in due:
-            # Until its write is confirmed, the target may have either content.
+            # Forget the hash: until the write is confirmed, the target may have the old or the new content.
             self._copied.pop(step.name, None)
         for step, refusal in self._systems.write(due, trial=trial) if due else ():
             step.refusal = refusal
@@ -278,7 +281,7 @@ class Transfer:
             self._report.warn(f"leaving out {step.name}: {reason}")
 
     def _apply(self, survey: Survey, advance: Callable[[int], None] = lambda _: None) -> list[Step]:
-        """Returns the steps that were carried out."""
+        """Applies the permitted steps of a survey, and returns the steps that succeeded."""
         for omission in () if self._options.dry_run else survey.omissions:
             self._report.warn(omission)
         self._notice_edits(survey.steps)
@@ -293,7 +296,7 @@ class Transfer:
         return self._write(writes + deletions, advance)
 
     def _copy(self, survey: Survey) -> int:
-        """Returns the number of items of the source that the target now has."""
+        """Applies a survey, and returns how many of the source's items the target now has."""
         with self._report.progress(f"copying {self._systems.things}", len(survey.steps)) as advance:
             return sum(step.action is not Action.DELETE for step in self._apply(survey, advance))
 
@@ -319,7 +322,7 @@ class Transfer:
 
     def _rehearse(self, survey: Survey) -> bool:
         result, obstacles = self._report.result, list(self._obstacles(survey))
-        # The list shows what a confirmation would be for.
+        # Lift the limit, so that the dry run also lists the deletions that would need a confirmation.
         self._deletions_max = len(survey.steps)
         with self._report.progress(f"trying {self._systems.things}", len(survey.steps)) as advance:
             done = self._apply(survey, advance)

@@ -1,4 +1,4 @@
-"""Writes znodes into a ZooKeeper, with the requests that any client has."""
+"""Writes znodes into a ZooKeeper, using only standard client requests."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from coordinator.tools.migration.systems import Refused, Step
 from coordinator.tools.migration.znodes import created_below
 
 SEQUENCE_GAP_MAX = 1_000_000
-"""By how much a sequence number is raised at most. Each step takes a child that is created and deleted."""
+"""The maximum increase of a znode's sequence number. Each increment requires creating and deleting a child."""
 MULTI_SIZE_BYTES_MAX = 256 * 1024
 OVERHEAD_BYTES = 64
-"""Of a request or an operation, beside its path, its data and the ids of its ACL."""
+"""The estimated size of a request or operation, excluding its path, its data and the ids in its ACL."""
 
 
 class Exporter:
@@ -47,7 +47,7 @@ class Exporter:
 
     def write(self, znodes: Sequence[tuple[str, Znode]]) -> Iterator[Refused | None]:
         refusals = [_refusal_of(self._put, *each) for each in znodes]
-        # Sequence numbers come last, as creating the children raises them, too.
+        # Adjust the sequence numbers last, because creating a child also raises its parent's sequence number.
         for refusal, each in zip(refusals, znodes, strict=True):
             yield refusal or _refusal_of(self._raise_sequence, *each)
 
@@ -65,7 +65,8 @@ class Exporter:
             ephemeral = bool(wanted.stat.ephemeralOwner)
             send(partial(client.create_async, path, wanted.data, wanted.acl, ephemeral))
             return
-        # No request sets both. Whoever loses the right to read must not see the new data.
+        # No request sets both data and ACL. If the new ACL removes readers, set it first, so that they never see the
+        # new data.
         readers = _readers(wanted)
         narrows = ANYONE_ID_UNSAFE not in readers and not _readers(found) <= readers
         if narrows:

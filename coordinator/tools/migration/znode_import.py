@@ -18,7 +18,7 @@ from coordinator.tools.migration.znodes import TOGETHER, created_below
 
 HEADER_BYTES = 8
 SET_DATA_BYTES = 20
-"""Of a client's request, beside the path and the data."""
+"""The size of a client's `setData` request, excluding the path and the data."""
 INT_MAX = (1 << 31) - 1
 BATCH_SIZE_BYTES_MAX = 4 << 20
 
@@ -60,7 +60,7 @@ class Restorer:
         if lost := [name for name in numbers if getattr(request, name) != getattr(stat, name)]:
             step.loss = f"not its {' and '.join(lost)}, for which the target has no such value"
         if found is not None and _request(path, found) == request:
-            # The ephemeral znodes of an earlier run end with its session.
+            # An ephemeral copy from an earlier run must be rewritten, or it would vanish with that run's session.
             return found.stat.ephemeralOwner in (0, self._target.session)
         if not is_path(request.path):
             raise Refused(

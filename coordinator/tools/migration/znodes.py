@@ -33,10 +33,10 @@ from coordinator.tools.migration.systems import (
 )
 
 TOGETHER = 200
-"""Znodes that are read or written at a time."""
+"""The number of znodes that are read or written in one batch."""
 IDLE_S = 0.1
 POLL_S = 0.2
-"""The time between two polls, each for the ACLs of TOGETHER znodes."""
+"""The time between two polls. Each poll checks the ACL versions of up to `TOGETHER` znodes."""
 NOT_COMPARED = ("czxid", "mzxid", "pzxid", "ephemeralOwner")
 
 Found = Znode | Hidden | None
@@ -45,7 +45,7 @@ Found = Znode | Hidden | None
 def created_below(stat: Any) -> int:
     """Returns how many children a znode ever had, which is its next sequence number.
 
-    `cversion` counts creations and deletions, in 32 bits with a sign.
+    `cversion` counts creations and deletions, as a signed 32-bit integer.
     """
     count: int = (stat.cversion + stat.numChildren) % (1 << 32) // 2
     return count
@@ -75,15 +75,18 @@ class Writer(Protocol):
     """Writes znodes into one kind of target."""
 
     lost: tuple[str, ...]
-    """Further fields of a stat that it can't set."""
+    """The stat fields that this writer can't set, in addition to `NOT_COMPARED`."""
     blind_spots: str
 
     def plan(self, step: Step, path: str, wanted: Znode, found: Znode | None) -> bool:
-        """Returns whether the target has the znode as it would write it. Sets the loss of a step; raises Refused."""
+        """Returns whether the target's znode is already up to date.
+
+        Sets `step.loss` if the copy will be incomplete. Raises Refused if the znode can't be copied.
+        """
         ...
 
     def write(self, znodes: Sequence[tuple[str, Znode]]) -> Iterator[Refused | None]:
-        """Writes znodes, of which parents come first. Raises StoreError."""
+        """Writes znodes, given parents first, and yields a refusal or None for each. Raises StoreError."""
         ...
 
     def space(self) -> Space | None: ...
@@ -105,18 +108,21 @@ class Trees:
         follows: bool,
         overwrites: bool,
     ) -> None:
-        """`roots`: the top of the subtree in the source, and in the target."""
+        """`roots` holds the paths of the copied subtree in the source and in the target."""
         self._source, self._target, self._writer = source, target, writer
         self._source_root, self._root = roots
         self._overwrites = overwrites
         self.source, self.target, self.blind_spots = source.name, target.name, writer.blind_spots
         self._changed: queue.Queue[str | Ensemble] = queue.Queue()
-        """Paths from events, or the side that has lost its connection, and with it watches or ephemeral znodes."""
+        """The paths that have changed in the source.
+
+        An `Ensemble` in the queue has lost its connection, and so possibly its watches or ephemeral znodes.
+        """
         self._watch = self._notice if follows else None
         self._known: set[str] = set()
         """The znodes that were seen in the source."""
         self._acl_versions: dict[str, int | None] = {}
-        """Of these, and of those that are hidden."""
+        """The last known ACL version of each znode in `_known` and of each unreadable znode."""
         self._unpolled: list[str] = []
         self._poll_at = 0.0
         for side in (source, target):
@@ -127,7 +133,7 @@ class Trees:
             self._changed.put(_moved(event.path, self._source_root, self._root))
 
     def _kind(self, path: str) -> str:
-        # The root always exists, and so is no sign that the source has anything.
+        # The root has its own kind because it always exists: it must not hide an empty source from `mass_deletion`.
         return "root" if path == self._root and "/" in (path, self._source_root) else "znode"
 
     def _in_source(self, paths: Iterable[str]) -> list[str]:
@@ -147,7 +153,7 @@ class Trees:
     def _walk(
         self, paths: Iterable[str], watch: Any, enters: Callable[[str, bool, bool], bool]
     ) -> Iterator[tuple[str, Found, Found]]:
-        """Yields znodes of both sides, with their children if `enters(path, in_source, in_target)`."""
+        """Yields each path with its znode on both sides. Visits a child if `enters(child, in_source, in_target)`."""
         waiting = list(paths)
         seen = set(waiting)
         while waiting:
@@ -187,7 +193,7 @@ class Trees:
         survey = self._plan(pairs)
         survey.occupied = sum(each is not None for _, _, each in pairs)
         if isinstance(found, Znode) and not found.data:
-            # An empty top is no reason to refuse, unless it would lose its protection.
+            # An empty top znode in the target needs no --overwrite, unless the copy would replace a restrictive ACL.
             survey.occupied -= found.acl in (OPEN_ACL_UNSAFE, getattr(wanted, "acl", None))
         survey.notes = list(self._notes([each for _, each, _ in pairs if isinstance(each, Znode)]))
         return survey
@@ -281,7 +287,7 @@ class Trees:
         return survey
 
     def _is_shared(self, wanted: Znode, found: Znode) -> bool:
-        """Returns whether a copy may have children of others, which stay."""
+        """Returns whether the target's znode may have children from other clients, which this run must keep."""
         return not (self._overwrites or set(found.children) <= set(wanted.children))
 
     def space(self) -> Space | None:
@@ -318,13 +324,13 @@ class Trees:
                 continue
             one, other = self._fields(path, wanted), self._fields(path, found)
             if wanted and found and one and other:
-                # Only the root has the child BUILT_IN.
+                # If `/` is mapped to or from another path, child counts differ, because only `/` contains `BUILT_IN`.
                 uneven = self._kind(path) == "root" and self._source_root != self._root
                 if uneven or self._is_shared(wanted, found):
                     for fields in (one, other):
                         fields["cversion"] = fields["numChildren"] = None
                 if one.get("cversion") is None:
-                    # A higher number does no harm.
+                    # A higher sequence number in the target is harmless, so it is not reported as a difference.
                     one["sequence"] = least = created_below(wanted.stat)
                     other["sequence"] = min(least, created_below(found.stat))
             yield View(name, one, other)
