@@ -29,7 +29,7 @@ from coordinator_common.diagnosis.recovery import FURTHER, compare_copies
 def advised(
     error: DamageError | HistoryForked, data_dir: Path, settings: Settings | None = None
 ) -> FatalError:
-    """Returns an error about a data folder with advice. `settings`: those of its node, if known."""
+    """Returns `error` with recovery advice appended. `settings` are the node's settings, if known."""
     if isinstance(error, NewerFormat):
         return FatalError(str(error))
     if isinstance(error, HistoryForked):
@@ -39,7 +39,11 @@ def advised(
 
 
 def about_damage(data_dir: Path, backup_dir: str = "") -> str:
-    """Returns the plan if a damaged folder is that of the only member, and else the way to get one."""
+    """Returns the advice for a damaged data folder.
+
+    For a cluster's only member, the advice is a full recovery plan. Otherwise it says how to repair the member, and
+    which command compares all copies if that is not possible.
+    """
     keep = f"Keep {data_dir}: it may be the last copy of some writes, and don't put an older copy in its place."
     folder = shlex.quote(str(data_dir))
     compare = compare_copies(f"{folder} {FURTHER}")

@@ -31,7 +31,7 @@ class StaleSetting(ConfigError):
         self._voters = voters
 
     def advising(self, command: str) -> ConfigError:
-        """Returns the error with the command that is right; `command` is the one that was given."""
+        """Returns this error with advice on how to correct `command`, the command line that the user ran."""
         names = [each.name for each in self._voters]
         if self._name in names:
             advice = (
@@ -47,7 +47,7 @@ class StaleSetting(ConfigError):
 
 
 def member_data(data_dir: Path) -> MemberData | None:
-    """Reads a data folder, which may be in use. None: it is empty or damaged, which are reasons for a recovery."""
+    """Reads a data folder, even if in use. Returns None if it is empty or damaged, as is common in a recovery."""
     try:
         if (identity := read_identity(data_dir)) is None:
             return None
@@ -57,7 +57,7 @@ def member_data(data_dir: Path) -> MemberData | None:
 
 
 def last_members(backup: Description, data_dir: Path) -> MemberSet:
-    """Returns the members in a node's present data folder, unless there is none or the backup is newer."""
+    """Returns the members recorded in the data folder, or in the backup if it is newer or the folder is unusable."""
     if (data := member_data(data_dir)) is None:
         return backup.member_set
     related = any(data.members.get(each.id) for each in backup.member_set.members)
@@ -65,7 +65,7 @@ def last_members(backup: Description, data_dir: Path) -> MemberSet:
 
 
 def check_current(settings: Settings, last: MemberSet) -> None:
-    """Raises StaleSetting unless the settings name the `last` members of the cluster, or others on purpose."""
+    """Raises StaleSetting if the settings differ from the cluster's `last` members, unless that looks deliberate."""
     if reason := _staleness(settings, last):
         voters = _voters(last)
         names = ", ".join(each.name for each in voters)
@@ -103,12 +103,12 @@ def _staleness(settings: Settings, last: MemberSet) -> str:
 
 
 def has_moved(settings: Settings, address: str) -> bool:
-    """Returns whether a node listens at the address that its cluster knows, and `cluster` has another one."""
+    """Returns whether the node listens at `address`, which its peers know, while `cluster` has another address."""
     return settings.peer_address == address != settings.address_for_peers
 
 
 def differences(last: Iterable[Peer], members: Iterable[Peer]) -> Iterator[str]:
-    """Yields what to mind if a new cluster takes over some machines of the old one, but not all as they were."""
+    """Yields warnings if the new cluster reuses some of the old cluster's machines, but its members differ."""
     before = {each.name: each.address for each in last if each.voter}
     now = {each.name: each.address for each in members}
     if before.items().isdisjoint(now.items()):

@@ -44,23 +44,27 @@ REVISION_BUMP = click.option(
     type=click.IntRange(1, 8 * 10**15),
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
-    help="Number to add to the revision, before the first leader raises it by the time of day. If the revision "
-    "comes from a restore already, only a number above 10^11 is added. With 10^14 or more, revisions have 16 digits.",
+    help="Number to add to the revision. It should exceed the number of lost writes, so that no revision is reused. "
+    "The first leader then raises the revision further, based on the current time. If the data comes from a cluster "
+    "that was itself restored, the number is added only if it exceeds 10^11. With 10^14 or more, revisions have 16 "
+    "digits.",
 )
 
 
 @click.command("force-new-cluster")
 @click.option("--data-dir", required=True, help="Data folder of the last surviving member.")
 @click.option(
-    "--peer-address", help="New host:port where it listens for other nodes.  [default: as before]"
+    "--peer-address",
+    help="New host:port at which the node listens for other nodes.  [default: its previous peer address]",
 )
 @REVISION_BUMP
 def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -> None:
     """Makes a stopped node the only member of a new cluster.
 
     Use it for the last surviving member of a cluster that has lost its majority for good. Writes that other members
-    acknowledged and this node never received are lost. Writes that it received are kept, even if they were never
-    committed. First compare all folders and backups with `coordinator inspect`: a damaged one may have more.
+    acknowledged and this node never received are lost. Writes that this node received are kept, even if they were never
+    committed. First compare all folders and backups with `coordinator inspect`: even a damaged folder may hold newer
+    writes.
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
@@ -81,7 +85,7 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
 @click.option("--data-dir", help="Data folder to create.  [default: coordinator-data]")
 @click.option(
     "--peer-address",
-    help="Without --cluster: host:port where the single node listens for other nodes.  "
+    help="The host:port at which the node listens for other nodes, if you restore a single node without --cluster. "
     "[default: 127.0.0.1:2380]",
 )
 @click.option(
@@ -89,15 +93,16 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
 )
 @click.option(
     "--cluster-token",
-    help="With another token, the same file becomes a different cluster.  [default: coordinator]",
+    help="Token that distinguishes the new cluster from other clusters restored from the same snapshot. Use the same "
+    "token on all nodes.  [default: coordinator]",
 )
 @REVISION_BUMP
 def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags: Any) -> None:
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
     Run it for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision; then start
-    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. A setting
-    `cluster` from there is refused if the snapshot shows that the members have changed since.
+    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. If the setting
+    `cluster` comes from those sources, it is refused when the snapshot shows that its member list is outdated.
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
     flags["insecure"] = True
@@ -105,7 +110,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         # `join` and `cluster` exclude each other, and this node does not join.
         flags |= {"join": "", "rejoin": False}
     settings = load(flags, file=file, sections=SECTIONS)
-    # Only one node has the default name, so a single node with it can't be one of several.
+    # At most one node of a cluster has the default name, so this can't create several single-node clusters.
     alone = (
         file is None and settings.name == Settings.name and not (settings.cluster or settings.join)
     )
@@ -121,7 +126,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
 
 
 def warn_of_newer_data(snapshot: Path, settings: Settings) -> None:
-    """Prints which writes a restore leaves behind. It goes on, because going back is what a restore is for."""
+    """Warns of newer writes that the snapshot lacks. This is no error, because a restore is meant to go back."""
     backup_dir = settings.of(BackupSettings).backup_dir
     _warn(newer_data(snapshot, Path(settings.data_dir), backup_dir))
 
@@ -132,7 +137,7 @@ def _warn(text: str) -> None:
 
 
 def given_command(name: str, argument: str) -> str:
-    """Returns the command that runs, with the options that were given to it."""
+    """Reconstructs the current command line, with the options that the user gave."""
     context, words = click.get_current_context(), [argument]
     for each in context.command.params:
         given = context.get_parameter_source(each.name or "") is ParameterSource.COMMANDLINE
@@ -146,13 +151,17 @@ def given_command(name: str, argument: str) -> str:
 @click.argument("others", metavar="[DATA_DIR|FILE]...", nargs=-1)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
-    "--plan", "planning", is_flag=True, help="Print the steps of a recovery even for one path."
+    "--plan",
+    "planning",
+    is_flag=True,
+    help="Print the recovery steps even if only one folder or file is given.",
 )
 def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning: bool) -> None:
     """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
 
-    Given the folders of several stopped members, and backups, it compares them, and prints the steps of the recovery
-    that saves the most. Exits with 1 if something is damaged, or if you must choose among several histories.
+    Given several backups or folders of stopped members, the command compares them, and prints the recovery steps that
+    save the most data. It exits with 1 if something is damaged, or if the copies may have diverged and you must choose
+    among them.
     """
     if planning or others:
         damage, plan = compare([Path(each) for each in (path, *others)])
@@ -174,13 +183,14 @@ def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning:
 @click.option(
     "--stop-at-gap",
     is_flag=True,
-    help="Leave out all that follows the first loss, so that the result is a state that the cluster once had.",
+    help="Discard all writes after the first gap in the log, so that the result is a state that the cluster once "
+    "had.",
 )
 def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) -> None:
-    """Saves what is readable in damaged data folders as a backup, and lists what is lost. It changes no folder.
+    """Writes a backup from the readable parts of damaged data folders, and lists what is lost. No folder is changed.
 
     Name the folders of all stopped members that you have, and the newest backup: each fills the gaps of the others.
-    Writes that were never committed are kept. Exits with 1 if something is lost, although it has written the file.
+    Writes that were never committed are kept. If any data is lost, the command still writes the file, but exits with 1.
     """
     found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)
     echo_lines(salvage_lines(found, output))

@@ -12,13 +12,13 @@ NAMES_MAX = 3
 
 
 def only_in(own: StateMachine, other: StateMachine) -> str:
-    """Describes the keys, deletions, users and roles of a state that another one has no trace of; empty: none."""
+    """Describes the values, deletions, users and roles that `own` has and `other` lacks. Returns "" if none."""
     with own.freeze() as mine, other.freeze() as theirs:
         written = {version_of(kv) for kv in chain.from_iterable(mine.keys_now())}
         written.difference_update(map(version_of, chain.from_iterable(theirs.keys_at_base())))
         for batch in theirs.batches():
             written.difference_update(version_of(each.kv) for each in batch.events if each.kv)
-        # A key that only the other state has was deleted in this one if it is in this one's history.
+        # A key that only `other` has counts as deleted in `own` if the same version appears in the history of `own`.
         seen = chain(
             chain.from_iterable(mine.keys_at_base()),
             (each.kv for batch in mine.batches() for each in batch.events if each.kv),
@@ -44,6 +44,6 @@ def _counted(what: str, names: list[str]) -> str:
         return ""
     if len(names) > 1:
         what = what.replace("value", "values").replace("user", "users") + "s"
-    # Commands stand in backticks, so a key must not bring its own.
+    # Escape backticks in names, because the output uses backticks to mark commands that the operator should run.
     shown = ", ".join(repr(each[:80]).replace("`", r"\x60") for each in names[:NAMES_MAX])
     return f"{what.format(f'{len(names):,}')} ({shown}{', ...' * (len(names) > NAMES_MAX)})"

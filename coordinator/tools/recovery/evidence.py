@@ -16,7 +16,7 @@ from coordinator.tools.recovery.remains import Remains, decoded
 
 
 class Terms:
-    """The first and the last known index of each term of a log. It begins with what some copies have committed."""
+    """The first and last known log index of each term, initialised from the committed entries of `copies`."""
 
     def __init__(self, copies: Iterable[Remains]) -> None:
         self._spans: dict[int, tuple[int, int]] = {}
@@ -36,7 +36,7 @@ class Terms:
 
 
 class Evidence:
-    """Compares copies in pairs. Its methods raise OSError."""
+    """Compares data folders and backups in pairs, and caches the results. Its methods raise OSError."""
 
     def __init__(self) -> None:
         self._outline = cache(Outline)
@@ -44,14 +44,14 @@ class Evidence:
         self._conflicts: dict[frozenset[Remains], str] = {}
 
     def conflict(self, one: Remains, other: Remains) -> str:
-        """Returns what shows that two copies are not of one history; empty: nothing does."""
+        """Returns a message with proof that two copies have diverged, or an empty string if there is no proof."""
         pair = frozenset((one, other))
         if pair not in self._conflicts:
             self._conflicts[pair] = conflict_of_logs(one, other) or self._of_states(one, other)
         return self._conflicts[pair]
 
     def continues(self, later: Remains, earlier: Remains) -> bool:
-        """Returns whether something in both shows that `later` descends from all that `earlier` has committed."""
+        """Returns whether the stored data proves that `later` continues the whole committed history of `earlier`."""
         index = earlier.last_committed.index
         if index > later.last_committed.index or self.conflict(later, earlier):
             return False
@@ -73,7 +73,7 @@ class Evidence:
         )
 
     def _has_state(self, new: Outline, old: Outline) -> bool:
-        """Returns whether a state that does not contradict an earlier one shows that it has had all of it."""
+        """Returns whether `new` provably evolved from the state `old`. The caller has ruled out a conflict."""
         if old.revision > new.revision or not old.accounts <= new.accounts:
             return False
         if old.auth_revision == new.auth_revision and old.accounts != new.accounts:
@@ -104,7 +104,7 @@ def conflict_of_logs(one: Remains, other: Remains) -> str:
     places = [a.index for a, b in pairwise(bounds) if a.contradicts(b)]
     for index in one.entries.keys() & other.entries.keys():
         a, b = one.entries[index], other.entries[index]
-        # A no-op may stand for the last entry of a snapshot.
+        # Ignore no-ops (one byte long), because a journal may store a no-op in place of a snapshot's last entry.
         if a.term == b.term and a != b and min(len(a.content), len(b.content)) > 1:
             places.append(index)
     for marked, copy in ((one, other), (other, one)):
@@ -120,7 +120,8 @@ def of_different_clusters(one: Remains, other: Remains) -> bool:
         return True
     if one.member_ids and other.member_ids and one.member_ids.isdisjoint(other.member_ids):
         return True
-    # A cluster that is founded again with the same settings has the same key and member ids.
+    # Compare the cluster ids too: a cluster that is founded again with the same settings has the same cluster key and
+    # member ids.
     return len({one.cluster_id, other.cluster_id} - {0}) > 1
 
 
@@ -131,7 +132,10 @@ def _share_entry(later: Remains, earlier: Remains) -> bool:
 
 
 def _share_leader(later: Remains, earlier: Remains) -> bool:
-    """Returns whether one leader wrote the last term of `earlier` in both, and `later` has at least as much of it."""
+    """Returns whether the same leader wrote the last committed term of `earlier` in both copies.
+
+    `later` must also have at least as many entries of that term.
+    """
     last = earlier.last_committed
     marks = (*earlier.log_checksums.values(), *later.log_checksums.values())
     if not any(
@@ -146,13 +150,13 @@ def _share_leader(later: Remains, earlier: Remains) -> bool:
         key=lambda each: each[1],
         default=(-1, 0),
     )
-    # A leader begins with a no-op, so the term before lasted until there.
+    # Each term begins with a no-op. If the entry at `index` is that no-op, the previous term lasted up to it.
     opening = later.fingerprint(index)
     return term == last.term or (opening is not None and opening.checksum is None)
 
 
 def _share_time(later: Remains, state: Outline, earlier: Remains) -> bool:
-    """Returns whether `later` has an entry or a change of the millisecond in which `earlier` ends."""
+    """Returns whether an entry or change in `later` has the timestamp of the last committed entry of `earlier`."""
     last = earlier.last_committed.index
     heads = (s.head.time_ms for s in earlier.snapshots if s.intact and s.head and s.index == last)
     time_ms = decoded(earlier.entries[last])[0] if last in earlier.entries else next(heads, 0)

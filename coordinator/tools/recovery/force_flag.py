@@ -22,14 +22,17 @@ from coordinator.tools.recovery.new_cluster import force_as
 from coordinator.tools.recovery.render import new_cluster_lines
 
 RECORD = ".force-new-cluster"
-"""The name is hidden, so that the file stays when `mv DIR/* ...` empties a mount point."""
+"""The record is a dotfile, so that the file stays when `mv DIR/* ...` empties a mount point."""
 _CONTENT = b"While this file exists, `coordinator serve --force-new-cluster` converts nothing.\n"
 
 log = structlog.get_logger()
 
 
 def force_once(settings: Settings) -> None:
-    """Converts the data folder to a new cluster, unless the flag is left over. Raises ConfigError or FatalError."""
+    """Converts the data folder to a new cluster, unless the flag is left over from an earlier start.
+
+    Raises ConfigError or FatalError.
+    """
     folder = Path(settings.data_dir)
     try:
         identity = read_identity(folder)
@@ -48,7 +51,8 @@ def force_once(settings: Settings) -> None:
         with contextlib.ExitStack() as stack:
             stack.callback(MemberFolder(folder).release)
             _write(inside)
-        # An empty folder may be the place of a volume that is not mounted yet, and still needs the conversion.
+        # Write no record beside an empty folder: it may be the mount point of a volume that is not mounted yet, and
+        # whose data still needs the conversion.
         if identity is not None:
             with contextlib.suppress(OSError):  # The parent folder need not be writable.
                 _write(beside)
@@ -57,7 +61,7 @@ def force_once(settings: Settings) -> None:
 
 
 def _why_left_over(settings: Settings, identity: Identity | None) -> str:
-    """Returns why the flag can't be meant for the present content of the folder; empty: this is its first use."""
+    """Returns why the flag can't be meant for the folder's current data, or "" if the flag should take effect."""
     folder = Path(settings.data_dir)
     if identity is not None and identity.reborn == "forced":
         return "this data folder was already converted to a new cluster"

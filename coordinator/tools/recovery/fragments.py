@@ -17,7 +17,7 @@ from coordinator.tools.recovery.remains import FoundSnapshot
 
 
 class Fragment:
-    """What can be read of one damaged snapshot."""
+    """The readable beginning of one damaged snapshot."""
 
     def __init__(self, snapshot: FoundSnapshot) -> None:
         """Raises OSError, or DamageError if nothing can be read."""
@@ -30,7 +30,7 @@ class Fragment:
         self.lacks_keys = self._stopped_in in (Section.SESSIONS, Section.KEYS)
         self.lacks_changes = self.lacks_keys or self._stopped_in is Section.CHANGES
         self.revision = machine.revision if kvs or not self.lacks_keys else 0
-        """That of its keys; 0: it says nothing about keys."""
+        """The revision of the fragment's keys, or 0 if the damage begins before the first key."""
         self.extent = (
             self.revision,
             len(kvs),
@@ -38,13 +38,13 @@ class Fragment:
             snapshot.index,
             self._stopped_in or math.inf,
         )
-        """Higher for one that goes further."""
+        """A sort key that is higher for a fragment with newer or more complete data."""
         stamps = chain((kv.stamp for kv in kvs), (batch.stamp for batch in state.batches()))
         self.time_ms = max((each.time_ms for each in stamps if each), default=0)
-        """Of its last change. Only this shows its place in the log, as entries have no revisions."""
+        """The time of the fragment's last change. It locates the fragment in the log, whose entries lack revisions."""
 
     def joined(self, earlier: StateMachine) -> tuple[StateMachine, list[str]]:
-        """Returns its state, in which an earlier one stands in for the rest, and the losses. Raises OSError."""
+        """Returns the fragment's state, completed from `earlier`, and messages about lost data. Raises OSError."""
         machine, _ = self._read(earlier.freeze())
         losses = [
             f"{self.snapshot.path} is damaged, and was read without its checksum: keys and values from it may have "

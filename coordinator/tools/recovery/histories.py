@@ -13,7 +13,7 @@ from coordinator.tools.recovery.remains import Remains, newest_members
 
 
 def histories(copies: Iterable[Remains], evidence: Evidence) -> list[History]:
-    """Groups each copy with those that are shown to continue it, the latest write first. Raises OSError.
+    """Groups the copies that provably share a history, most recently written group first. Raises OSError.
 
     A copy from before a fork is in the groups of both branches.
     """
@@ -38,7 +38,7 @@ def histories(copies: Iterable[Remains], evidence: Evidence) -> list[History]:
 
 
 def conflict(one: History, other: History, evidence: Evidence) -> str:
-    """Returns what shows that two groups are different histories; empty: that can't be told. Raises OSError."""
+    """Returns a message with proof that two groups have diverged, or "" if there is no proof. Raises OSError."""
     pairs = (pair for pair in product(one.copies, other.copies) if pair[0] is not pair[1])
     found = chain(
         starmap(conflict_of_logs, pairs), starmap(evidence.conflict, [(one.tip, other.tip)])
@@ -47,7 +47,7 @@ def conflict(one: History, other: History, evidence: Evidence) -> str:
 
 
 class History:
-    """Copies without a conflict, and the log that they have together."""
+    """A group of data folders and backups that don't contradict each other, and their merged log."""
 
     def __init__(self, copies: Sequence[Remains]) -> None:
         self.copies = sorted(copies, key=lambda each: each.position, reverse=True)
@@ -57,7 +57,7 @@ class History:
         self.snapshots = [each for copy in self.copies for each in copy.snapshots]
         self.time_ms = max(each.time_ms for each in copies)
         self.entries: dict[int, Entry] = {}
-        """All committed ones, and those others that no later leader is known to have replaced."""
+        """The merged log: all committed entries, and uncommitted entries that are not known to be overwritten."""
         terms = Terms(copies)
         for unverified, copy in product((False, True), self.copies):
             for index, entry in copy.entries.items():
@@ -72,18 +72,18 @@ class History:
 
     @property
     def paths(self) -> str:
-        """Those of its copies, as arguments of a command."""
+        """The paths of the copies, quoted as shell arguments."""
         ordered = sorted(self.copies, key=lambda each: (each.is_backup, each.path))
         return shlex.join(str(each.path) for each in ordered)
 
     @property
     def member_set(self) -> MemberSet | None:
-        """The newest one that can be read."""
+        """The newest member set that can be read."""
         first = (each.identity.member_set for each in self.copies if each.identity)
         return newest_members(self.snapshots, self.entries) or next(first, None)
 
     def may_be_replaced(self, index: int) -> bool:
-        """Whether an entry ends its term in this log, and nothing shows that the next leader kept it."""
+        """Returns whether an entry is the last of its term, with no proof that the next leader kept it."""
         entry, following = self.entries[index], self.entries.get(index + 1)
         if following is None or following.term == entry.term:
             return False
@@ -94,7 +94,7 @@ class History:
         )
 
     def folders_by_member(self) -> dict[int, Remains]:
-        """Returns the folder that goes furthest for each member id."""
+        """Returns the folder with the most advanced log for each member id."""
         owners = {folder: id for each in self.folders for id, folder in each.met.items()}
         if (members := self.member_set) and len(members.members) == len(self.folders) == 1:
             owners[self.folders[0].folder_id] = members.members[0].id
@@ -107,7 +107,7 @@ class History:
         """Returns the names of the members of which no entry or snapshot was read."""
         members = self.member_set
         seen = {id for id, folder in self.folders_by_member().items() if folder.position[1] > 1}
-        # The name of a member is lost with the entry or snapshot that added it.
+        # Fall back to the id, because the entry or snapshot with a member's name may be lost.
         names = {id: f"member {id}" for each in self.folders for id in each.met}
         if members:
             names.update((each.id, each.name) for each in members.members)

@@ -28,7 +28,7 @@ from coordinator.tools.recovery.remains import Remains, in_use
 from coordinator.tools.recovery.stored_state import damaged, load_state, open_snapshot, recover
 
 ATTEMPTS_MAX = 5
-"""How often reading is tried if the member is running and removes files meanwhile."""
+"""The maximum number of attempts to read a folder in which a running member keeps removing files."""
 
 
 class MemberReport(msgspec.Struct, frozen=True):
@@ -50,7 +50,7 @@ class StateReport(msgspec.Struct, frozen=True):
     session_count: int
     digest: str
     archive_size_bytes: int = 0
-    """Of the earlier versions of documents and flags."""
+    """The size of the archived earlier versions of documents and flags."""
     format: int = 0
 
 
@@ -64,7 +64,7 @@ class SnapshotReport(msgspec.Struct, frozen=True, kw_only=True):
     term: int = 0
     members: tuple[MemberReport, ...] = ()
     state: StateReport | None = None
-    """Only of the newest snapshot."""
+    """A summary of the state. It is set only for the newest snapshot."""
 
 
 class SegmentReport(msgspec.Struct, frozen=True):
@@ -86,24 +86,24 @@ class TornTail(msgspec.Struct, frozen=True):
 
 
 class JournalReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The log. The fields after `ok` are only set if it is not damaged."""
+    """The journal, which stores the Raft log. The fields after `ok` are only set if the journal is not damaged."""
 
     segments: tuple[SegmentReport, ...]
     ok: bool
     term: int = 0
     vote: int = 0
-    """Id of the member that this one voted for in the term; 0: none."""
+    """The id of the member that this member voted for in `term`, or 0 if it has not voted."""
     first_index: int = 0
     last_index: int = 0
     last_term: int = 0
-    """Of the last entry; 0: there is none."""
+    """The term of the last entry, or 0 if the journal has no entries."""
     commit_index: int = 0
-    """The last one that was written to the journal; the real one may be higher."""
+    """The last commit index that was written to the journal. The cluster's commit index may be higher."""
     torn_tail: TornTail | None = None
 
 
 class Damage(msgspec.Struct, frozen=True):
-    """A damaged or missing part."""
+    """A damaged or missing part of a data folder or snapshot file."""
 
     file: str
     offset: int | None
@@ -123,7 +123,7 @@ class Report(msgspec.Struct, kw_only=True):
     journal: JournalReport | None = None
     snapshots: list[SnapshotReport] = msgspec.field(default_factory=list)
     advice: str = ""
-    """What to do about the damage of a data folder."""
+    """Advice for the operator if the data folder is damaged."""
 
     @property
     def ok(self) -> bool:
@@ -165,7 +165,7 @@ def inspect(path: Path) -> Report:
 
 
 def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
-    """Returns the damage of data folders and backups, and the plan for all. Raises ConfigError or FatalError."""
+    """Returns the damage of data folders and backups, and one recovery plan. Raises ConfigError or FatalError."""
     damage, copies = [], []
     try:
         for path in dict.fromkeys(paths):
@@ -180,7 +180,7 @@ def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
             else:
                 report = inspect(path)
                 if report.newer_format:
-                    # A plan without this copy could lose the newest writes.
+                    # Fail instead of skipping this copy: a plan without it could lose the newest writes.
                     raise FatalError(f"{path}: {report.newer_format[0]}")
                 found = report.damage
                 if path.is_dir() or not found:
@@ -215,7 +215,7 @@ class _Inspection:
         self._path = path
         self._disk = ReadOnlyDisk(LocalDisk(path))
         if running and END in self._disk.names():
-            # It may be about a file that is newer than the list of names.
+            # Ignore the journal's end marker: it may refer to a file that the node created after the folder was listed.
             self._disk.remove(END)
         self._other_format = False
         self._store = SnapshotStore(self._disk)
@@ -231,7 +231,7 @@ class _Inspection:
             )
         identity = self._read_identity()
         if self._report.newer_format:
-            return self._report  # The other files may have another meaning, too.
+            return self._report  # The other files may have a newer format too.
         self._check_folder_ids()
         known = self._report.ok
         self._read_snapshots()
@@ -284,7 +284,7 @@ class _Inspection:
             self._report.snapshots.append(one)
 
     def _check_complete(self, identity: Identity | None) -> None:
-        """Reads journal and snapshots together, as a start does. Raises FatalError."""
+        """Reads journal and snapshots together, as a starting node does. Raises FatalError."""
         report, damaged_files = self._report, [each.file for each in self._report.damage]
         try:
             recovery = recover(ReadOnlyDisk(self._disk), owned=identity is not None)
@@ -329,7 +329,7 @@ class _Inspection:
 
     def _torn_tail(self, segments: tuple[SegmentReport, ...]) -> TornTail | None:
         if any(each.file == END for each in self._report.damage):
-            return None  # What is cut short there was synced.
+            return None  # Synced data is missing, which is damage and not a torn tail.
         for name, (left, end) in self._disk.truncated.items():
             if end > left:
                 return TornTail(name, left, end - left)

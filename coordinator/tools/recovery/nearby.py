@@ -18,11 +18,15 @@ from coordinator_common.diagnosis.recovery import compare_copies
 
 
 def newest_backups(copy: Remains, backup_dir: str) -> list[Remains]:
-    """Returns the scheduled backup that goes furthest in a copy's cluster, and the one that does in its history."""
+    """Returns the scheduled backup of a copy's cluster that has the highest revision.
+
+    If that backup has diverged from the copy, the result also has the newest backup that has not.
+    """
     by_cluster: dict[str, list[tuple[int, Path]]] = {}
     with contextlib.suppress(OSError):
         files = Path(backup_dir).glob("*-*-r*.snapshot") if backup_dir else ()
-        # The names begin with the time, so a copy that has lost its cluster id gets a backup of the latest cluster.
+        # File names begin with the time. Sort newest first, so that a copy that has lost its cluster id is matched with
+        # a backup of the latest cluster.
         for file in sorted(files, reverse=True):
             _, cluster, revision = file.stem.rsplit("-", 2)
             if revision[1:].isdecimal():
@@ -44,8 +48,11 @@ def _related(copy: Remains, paths: list[Path]) -> Iterator[Remains]:
 
 
 def newer_data(source: Path, data_dir: Path, backup_dir: str) -> str:
-    """Returns which writes a new cluster from `source` would lack, of those in and beside `data_dir`; empty: none."""
-    # The command itself reports what is wrong with its source.
+    """Returns a warning about writes that a new cluster created from `source` would lack, or an empty string.
+
+    It looks for such writes in the data folders in and beside `data_dir`, and in the scheduled backups.
+    """
+    # Ignore errors here, because the calling command reports any problem with `source`.
     with contextlib.suppress(OSError, CoordinatorError):
         own, data_dir = Remains(source), data_dir.absolute()
         identities = {*data_dir.parent.glob(f"*/{IDENTITY}"), *data_dir.glob(f"*/{IDENTITY}")}
@@ -78,10 +85,10 @@ def _newer_writes(own: Remains, history: History) -> str:
         return ""
     kept = best_state(History([own])).machine.revision
     best = best_state(History([own, *newer]))
-    # After a gap, revisions say nothing.
+    # Revisions are comparable only if no entries were lost.
     if best.machine.revision <= kept and not best.losses:
         return ""
-    # A folder that is converted belongs to the new cluster afterwards.
+    # Suggest `own` only if it is a backup: a data folder will belong to the new cluster after the conversion.
     paths = shlex.join(str(each.path) for each in (*newer, *[own] * own.is_backup))
     if len(newer) == 1 and not own.is_backup:
         paths = f"--plan {paths}"

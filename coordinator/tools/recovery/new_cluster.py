@@ -60,13 +60,13 @@ class NewClusterMember:
     """The last log entry of the old cluster that the state contains."""
     revision_before: int
     revision: int
-    """Until the first leader raises it by the time of day."""
+    """The new cluster's initial revision. The first leader raises it further, based on the current time."""
     key_count: int
     session_count: int
-    """Both counts are those of the old cluster."""
+    """`key_count` and `session_count` describe the state of the old cluster."""
     members: tuple[Peer, ...]
     members_before: tuple[Peer, ...]
-    """The last ones of the old cluster."""
+    """The last members of the old cluster."""
 
 
 def restore(
@@ -83,8 +83,8 @@ def restore(
     """Creates the data folder of member `name` of the new cluster `cluster` from a snapshot file.
 
     Called for each member with the same file and arguments, except for folder and name, it gives all of them the same
-    state and cluster key. The cluster id, by which clients recognise a cluster, is drawn when the first leader is
-    elected. So clients can distinguish two clusters that were restored from the same file.
+    state and cluster key. The cluster id, by which clients recognise a cluster, is chosen at random when the first
+    leader is elected. So clients can distinguish two clusters that were restored from the same file.
 
     `disk` replaces the files of the folder, for tests. Raises ConfigError if the folder is not empty or in use, or a
     file can't be read or written; DamageError if the snapshot is damaged.
@@ -101,13 +101,13 @@ def restore(
         peers = tuple(
             Peer(_derived("member", str(seed), m.name), m.name, m.peer_address) for m in cluster
         )
-        # Earlier releases made another state from the same file. Their key differs, so that members restored by them
-        # and by this release don't form one cluster.
+        # Earlier releases restore a different state from the same file. Derive a different cluster key than they do, so
+        # that members restored by different releases don't form one cluster.
         key = _derived("key of a cluster with short revisions", str(seed))
         identity = _identity(key, name, peers, "restored")
         description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)
         term = source.snapshot.term
-        # First, so that an interrupted restore never leaves the data without them.
+        # Write the revocations first, so that an interrupted restore never leaves the data without them.
         if revoked:
             replace_file(folder.disk, REVOKED_FILE, msgspec.json.encode(revoked))
         before = source.snapshot.description.member_set
@@ -123,8 +123,8 @@ def restore_as(
 ) -> NewClusterMember:
     """Like `restore`, for the member and cluster that the settings name.
 
-    What was revoked in the data folder of the settings stays revoked in `data_dir`. Raises StaleSetting, unless the
-    members were `chosen` for this restore.
+    The revoked certificates recorded in `settings.data_dir` are copied to `data_dir`. Raises StaleSetting if the
+    setting `cluster` looks outdated. `chosen` skips that check, because the user has named the members explicitly.
     """
     source = open_snapshot(file)
     last = last_members(source.snapshot.description, Path(settings.data_dir))
@@ -143,7 +143,7 @@ def restore_as(
 
 
 def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
-    """Raises ConfigError if a restored member gets short revisions, while the folder that it replaces has long ones."""
+    """Raises ConfigError if the replaced folder has reached `LONG_REVISION_MIN`, but the restored member has not."""
     if member.revision < LONG_REVISION_MIN <= snapshot_revision_in(replaced_dir):
         raise ConfigError(
             "this node's revisions have more than 14 digits, and this snapshot is from before that, so fencing tokens "
@@ -152,7 +152,7 @@ def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
 
 
 def cluster_key_in(data_dir: Path) -> int | None:
-    """Returns the key of the cluster that a data folder belongs to; None: to none, or it can't be read."""
+    """Returns the cluster key of a data folder, or None if the folder has no member or can't be read."""
     try:
         identity = read_identity(data_dir)
     except (ConfigError, DamageError):
@@ -170,9 +170,11 @@ def force_new_cluster(
 ) -> NewClusterMember:
     """Makes the member of a data folder the only member of a new cluster, with everything in its log.
 
-    That includes entries that were never committed. `peer_address`: its new address for peers; None: the old one.
-    `name`: the name that the member must have; None: any. Raises ConfigError if the folder is in use, or contains no
-    member, another one or one that was removed; DamageError if it is damaged.
+    That includes entries that were never committed. `peer_address`, if given, replaces the member's peer address.
+    `name`, if given, must match the member's name.
+
+    Raises ConfigError if the folder is in use, has no member, or belongs to a removed member or to a member with
+    another name. Raises DamageError if the folder is damaged.
     """
     identity = read_identity(data_dir, disk)
     if identity is None:
@@ -210,7 +212,10 @@ def force_new_cluster(
 
 
 def force_as(settings: Settings) -> NewClusterMember:
-    """Like `force_new_cluster`, for the member that the settings name. A stale `cluster` does not move it back."""
+    """Like `force_new_cluster`, for the member that the settings name.
+
+    If the member has moved, it keeps its current address, even if the setting `cluster` still has the old address.
+    """
     data_dir, address = Path(settings.data_dir), settings.address_for_peers
     if (data := member_data(data_dir)) is not None:
         known = (each.address for each in data.members.members if each.name == settings.name)

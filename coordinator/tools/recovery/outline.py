@@ -14,7 +14,7 @@ from coordinator.state.model import KeyValue, Role, Stamp, User
 from coordinator.tools.recovery.remains import Remains
 
 Version = tuple[bytes, int, bytes | None, Stamp | None]
-"""The key, the revision, the value (None: deleted) and the stamp of a change."""
+"""The key, the revision, the value (None for a deletion) and the stamp of a change."""
 
 
 class Outline:
@@ -27,9 +27,9 @@ class Outline:
         self.accounts, self.auth_revision = accounts_of(state), state.head.auth_revision
         self.restores = list(state.archive.gaps_within(Scope.RESTORE))
         self.times_ms = {state.head.time_ms}
-        """Those of the last command, and of the changes in history."""
+        """The timestamps of the last command and of all changes in the retained history."""
         self._versions = array("q")
-        """Three numbers for each version: its hash, and the first and the last revision that have it."""
+        """Three numbers for each version: its hash, and the first and the last revision at which it was current."""
         with state.freeze() as frozen:
             for batch in frozen.batches():
                 if batch.stamp:
@@ -44,13 +44,16 @@ class Outline:
         self._versions.extend((hash(version_of(kv)), kv.mod_revision, last))
 
     def versions_at(self, revision: int) -> set[int]:
-        """Returns the hashes of the keys at a revision. If history no longer has it, of those that outlasted it."""
+        """Returns the hashes of the key versions that were current at a revision.
+
+        If that revision has been compacted, the result has only the versions that survived the compaction.
+        """
         numbers = iter(self._versions)
         triples = zip(numbers, numbers, numbers, strict=True)
         return {each for each, first, last in triples if first <= revision <= last}
 
     def has_version_of(self, revision: int) -> bool:
-        """Returns whether the state still has a value that a revision has written."""
+        """Returns whether the state still has a value that was written at `revision`."""
         return revision in self._versions[1::3]
 
 

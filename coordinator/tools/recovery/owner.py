@@ -10,7 +10,7 @@ from coordinator.consensus.folder import LOCK, MemberFolder, unusable
 
 
 class _OwnedDisk(LocalDisk):
-    """Hands over each file before it has content, so also before it can become part of the folder's data."""
+    """A disk that sets each file's owner before writing to it, so that no data file is ever owned by root."""
 
     def __init__(self, folder: Path, owner: tuple[int, int]) -> None:
         super().__init__(folder)
@@ -24,7 +24,10 @@ class _OwnedDisk(LocalDisk):
 
 
 def open_for_owner(path: Path) -> MemberFolder:
-    """Opens a data folder. What root creates gets its owner, or that of the folder in which it is created."""
+    """Opens a data folder.
+
+    When run as root, new files get the folder's owner. A new folder gets the owner of its nearest existing parent.
+    """
     if os.geteuid() != 0:
         return MemberFolder(path)
     try:

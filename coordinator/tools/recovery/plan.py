@@ -21,20 +21,20 @@ from coordinator.tools.recovery.salvage import Salvaged, best_state, moment
 
 
 class Plan(msgspec.Struct):
-    """Sentences for the operator. Commands stand in backticks."""
+    """A recovery plan, as sentences for the operator. Commands are enclosed in backticks."""
 
     copies: list[str] = msgspec.field(default_factory=list)
-    """How far each one goes, and what it lacks by itself."""
+    """A line for each copy, which says how far its log goes and which writes it lacks."""
     notes: list[str] = msgspec.field(default_factory=list)
     losses: list[str] = msgspec.field(default_factory=list)
-    """What is lost although the steps are taken."""
+    """Descriptions of the data that the steps can't recover."""
     steps: list[str] = msgspec.field(default_factory=list)
     choices: list[str] = msgspec.field(default_factory=list)
-    """In place of steps, if only the operator can know which history is wanted."""
+    """The alternatives that are offered instead of `steps` if the operator must choose among several histories."""
 
 
 def plan(copies: Sequence[Remains]) -> Plan:
-    """Returns what to do with the folders of stopped members and with backups. Raises OSError or FatalError."""
+    """Returns a recovery plan for the given backups and stopped members' folders. Raises OSError or FatalError."""
     nothing = Plan(losses=["everything: nothing can be read there, so look for a backup"])
     if not copies:
         return nothing
@@ -81,10 +81,10 @@ def plan(copies: Sequence[Remains]) -> Plan:
 
 
 def _choices(groups: list[History], evidence: Evidence) -> Iterator[str]:
-    """Yields one choice for each history, and one for each set of them that may be a single history."""
+    """Yields one choice for each history, and one for each set of histories that might be merged."""
     latest = best_state(groups[0]).machine
     for history in groups:
-        # The latest history is compared with all, so that only two states are in memory.
+        # Compare each history only with the latest history, so that at most two states are in memory.
         if history is groups[0]:
             found = [(each, only_in(latest, best_state(each).machine)) for each in groups[1:]]
         else:
@@ -105,7 +105,7 @@ def _choices(groups: list[History], evidence: Evidence) -> Iterator[str]:
             joinable.append([history])
     for found_set in joinable:
         joined = History([*{copy for each in found_set for copy in each.copies}])
-        # Nothing is gained if one history has a snapshot that replaces all the others.
+        # Don't offer a merge if one of the histories recovers everything by itself.
         if joined.folders and not any(_reaches_alone(each, joined) for each in found_set):
             file = _unused("salvaged", ".snapshot")
             yield (
@@ -123,7 +123,7 @@ def _reaches_alone(history: History, joined: History) -> bool:
 
 
 def _unfinished(history: History, best: Salvaged) -> Iterator[str]:
-    """Yields what to mind if the cluster failed during an upgrade or a change of its members."""
+    """Yields notes for the operator if the cluster failed during an upgrade or a change of its members."""
     if 0 < best.machine.version < VERSION:
         yield (
             f"The data has format {best.machine.version}, so some members may run an earlier version. Install this "
@@ -158,7 +158,7 @@ def _has_all(folder: Remains, best: Salvaged) -> bool:
 
 
 def _restart(history: History, best: Salvaged) -> Iterator[str]:
-    """Yields the steps with which the same cluster goes on; none if it can't, or might lose something."""
+    """Yields the steps that restart the existing cluster, or nothing if that is impossible or might lose data."""
     members = history.member_set
     if members is None or best.losses:
         return
@@ -166,7 +166,7 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         member: folder
         for member, folder in _present(history, members).items()
         if folder.condition != "damaged"
-        # With earlier members, it might count another majority.
+        # A folder with an outdated member set might count a different majority.
         and folder.member_set == members
         and all(
             each.met.get(member.id, folder.folder_id) == folder.folder_id
@@ -174,7 +174,7 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         )
     }
     voters = [each for each in usable if each.voter]
-    # Intact members come first: a restart of its machine can keep one with a shortened journal from voting.
+    # Prefer intact members: a member whose journal was cut short may be unable to vote after its machine reboots.
     voters.sort(
         key=lambda each: (not _has_all(usable[each], best), usable[each].condition != "intact")
     )
@@ -184,7 +184,8 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
     majority = len(members.voters) // 2 + 1
     if len(voters) < majority:
         return
-    # A bare majority needs the vote of the member that has everything, so no outdated one can win.
+    # Start only a bare majority at first. An election then needs the vote of the member that has all entries, so no
+    # outdated member can win.
     first = voters[:majority]
     yield _start({each: usable[each].path for each in first})
     if rest := {each: folder.path for each, folder in usable.items() if each not in first}:
@@ -196,7 +197,10 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
 
 
 def _rebuild(history: History, best: Salvaged) -> Iterator[str]:
-    """Yields the steps to a new cluster. It begins with members whose folders are there: other machines may be gone."""
+    """Yields the steps that create a new cluster.
+
+    The new cluster starts with the members whose folders were given, because the other machines may be gone.
+    """
     members = history.member_set
     everyone = members.members if members else ()
     present = _present(history, members) if members else {}
@@ -234,7 +238,7 @@ def _move_aside(folder: Path) -> Iterator[str]:
     """Yields the steps that empty a data folder. The folder itself stays, because a mount point can't be renamed."""
     aside = _unused(str(folder / "before"))
     yield _run("mkdir", aside)
-    # The revoked certificates and the hidden record of --force-new-cluster apply to the new data too.
+    # Leave the revoked certificates and the record of --force-new-cluster in place: they apply to the new data too.
     files = "-maxdepth", "1", "-type", "f", "!", "-name", REVOKED_FILE, "!", "-name", ".*"
     yield _run("find", "-H", folder, *files, "-exec", "mv", "{}", aside, ";")
 
@@ -263,7 +267,8 @@ def _join(history: History, member: Member, *change: str) -> Iterator[str]:
     if member.voter:
         how = f", and {as_voter}"
     elif history.member_set and history.member_set.removed:
-        # A replacement removes a member and adds a learner. The log does not record that the two belong together.
+        # A replacement removes a member and adds a learner. The log does not record that the two belong together, so
+        # describe both possibilities.
         how = (
             f", and {as_voter}, which makes it a voter, as at the end of a replacement. If it is to stay a learner, "
             f"start it {as_learner} instead"

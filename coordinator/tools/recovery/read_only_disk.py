@@ -8,8 +8,8 @@ from coordinator.consensus.disk import Disk
 class ReadOnlyDisk:
     """Implements `consensus.disk.Disk` on top of another disk, which it never changes.
 
-    Truncated, renamed and removed files are only remembered here, and read accordingly. Callers must not write content
-    (AssertionError).
+    Truncations, renames and removals are recorded only in memory, and later reads reflect them. Writing content raises
+    AssertionError.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -17,7 +17,7 @@ class ReadOnlyDisk:
         self._disk = disk
         self._origins = {name: name for name in disk.names()}
         self.truncated: dict[str, tuple[int, int]] = {}
-        """By name: the size after truncating, and the end of what is cut off, without zeros that follow it."""
+        """For each truncated file, its new size and the end offset of the removed data, ignoring trailing zeros."""
         self.removed: list[str] = []
 
     def names(self) -> list[str]:

@@ -36,7 +36,10 @@ PAUSE_S = 0.05
     help="Data folder of a node that runs on this machine.",
 )
 @click.option(
-    "--user", default=ROOT, show_default=True, help="The user, who is added if necessary."
+    "--user",
+    default=ROOT,
+    show_default=True,
+    help="Name of the user who gets the password and the role root. The user is created if necessary.",
 )
 def regain_root(data_dir: Path, user: str) -> None:
     """Gives a user a new password and the role root, without a login.
@@ -64,7 +67,7 @@ def regain_root(data_dir: Path, user: str) -> None:
 
 
 def _read_password(user: str) -> str:
-    """Raises ConfigError."""
+    """Reads the new password from the terminal or standard input. Raises ConfigError if it is invalid."""
     size_max = Limits.password_size_bytes_max
     try:
         if sys.stdin.isatty():
@@ -82,7 +85,7 @@ def _read_password(user: str) -> str:
 
 
 def _ask(data_dir: Path, request: Request) -> Reply:
-    """Raises NotYet, or OSError."""
+    """Passes a request to the node through its data folder, and waits for the reply. Raises NotYet or OSError."""
     file, began = data_dir / REQUEST, time.monotonic()
     with tempfile.NamedTemporaryFile(dir=data_dir, prefix=f".{REQUEST}.") as draft:
         draft.write(msgspec.json.encode(request))

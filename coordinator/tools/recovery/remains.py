@@ -43,7 +43,7 @@ class FoundSnapshot:
 
     @cached_property
     def head(self) -> Head | None:
-        """The beginning of its state, which most damage spares."""
+        """The header of the snapshot's state, which usually survives damage, or None if it is unreadable."""
         try:
             return split_head(iter(self.store.unchecked_slices(self.path.name)))[0]
         except (DamageError, ValueError, RecursionError):
@@ -52,7 +52,7 @@ class FoundSnapshot:
 
 @contextlib.contextmanager
 def unless_damaged() -> Iterator[None]:
-    """Suppresses DamageError, except NewerFormat: what a later release can read must not be given up as lost."""
+    """Suppresses DamageError, except NewerFormat: data that a later release can read must not be given up as lost."""
     try:
         yield
     except NewerFormat:
@@ -95,7 +95,7 @@ def newest_state(snapshots: list[FoundSnapshot]) -> tuple[FoundSnapshot | None, 
 
 
 def decoded(entry: Entry) -> tuple[int, list[commands.DecodedProposal]]:
-    """Returns the time of an entry in milliseconds (0: none), and its proposals."""
+    """Returns the time of an entry in milliseconds (0 if it has no time), and its proposals."""
     if entry.content[:1] in journal.APPLICATION_KINDS:
         with contextlib.suppress(*commands.UNREADABLE):
             return commands.decode_commands(entry.content[1:])
@@ -106,20 +106,20 @@ class Remains:
     """The entries and snapshots that can still be read in one copy of a cluster's data."""
 
     def __init__(self, path: Path) -> None:
-        """Raises OSError, ConfigError, NewerFormat, or for a backup DamageError."""
+        """Raises OSError, ConfigError or NewerFormat. Raises DamageError only for a damaged backup."""
         self.path = path
         self.is_backup = path.is_file()
         self.identity: Identity | None = None
         self.entries: dict[int, Entry] = {}
-        """By index, in ascending order, with gaps where the journal is damaged."""
+        """The log entries by index, in ascending order, with gaps where the journal is damaged."""
         self.unverified: set[int] = set()
-        """The entries that a lost part of the journal may have replaced."""
+        """The indexes of the entries that a lost part of the journal may have replaced."""
         self.commit_index = 0
         self.end = (0, 0)
-        """The position that the journal is known to have reached."""
+        """The term and index that the journal is known to have reached."""
         self.folder_id = 0
         self.met: dict[int, int] = {}
-        """The folder ids of the members that this one was ever connected to."""
+        """The folder ids of the members that this member was ever connected to, by member id."""
         self.log_checksums: dict[int, Fingerprint] = {}
         """The fingerprints (term and checksum) of some committed entries, by index."""
         if self.is_backup:
@@ -144,7 +144,10 @@ class Remains:
 
     @cached_property
     def last_committed(self) -> Fingerprint:
-        """The last committed entry that can be read and is no no-op, or a later snapshot; its index is 0 if none is."""
+        """The fingerprint of the last readable committed entry, ignoring no-ops, or of a snapshot if that is later.
+
+        The index is 0 if the copy has neither.
+        """
         found = [Fingerprint(s.index, s.intact.term, None) for s in self.snapshots if s.intact]
         for index, entry in reversed(self.entries.items()):
             if self.has_committed(index) and entry.content != journal.NO_OP:
@@ -159,7 +162,7 @@ class Remains:
         return fingerprint(index, entry.term, entry.content)
 
     def committed_state(self) -> tuple[int, StateMachine]:
-        """Returns the index up to which this copy alone has all committed entries, and that state. Raises OSError."""
+        """Applies this copy's committed entries up to the first gap; returns the index and state. Raises OSError."""
         base, machine = newest_state(self.snapshots)
         index = 1 if base is None else base.index
         while index + 1 in self.entries and self.has_committed(index + 1):
@@ -177,14 +180,14 @@ class Remains:
 
     @cached_property
     def time_ms(self) -> int:
-        """Of the last write that can be read; 0: not known."""
+        """The time of the last readable write, or 0 if it is unknown."""
         times = (decoded(entry)[0] for entry in reversed(self.entries.values()))
         saved = [each.head.time_ms for each in self.snapshots if each.intact and each.head]
         return max([next(filter(None, times), 0), *saved])
 
     @cached_property
     def cluster_id(self) -> int:
-        """The number that the cluster's first leader drew; 0: not known."""
+        """The random id that the cluster's first leader chose, or 0 if it is unknown."""
         heads = [(each, each.head.cluster_id) for each in self.snapshots if each.head]
         if verified := [id for each, id in heads if each.intact and id > 0]:
             return verified[0]
@@ -198,19 +201,19 @@ class Remains:
 
     @cached_property
     def member_set(self) -> MemberSet | None:
-        """The newest one that can be read."""
+        """The newest member set that can be read."""
         first = None if self.identity is None else self.identity.member_set
         return newest_members(self.snapshots, self.entries) or first
 
     @property
     def member_ids(self) -> set[int]:
-        """Of present and removed members."""
+        """The ids of the current and the removed members."""
         found = self.member_set
         return {*(each.id for each in found.members), *found.removed} if found else set()
 
     @property
     def alone(self) -> bool:
-        """Whether nothing shows that the cluster has another voter."""
+        """Whether the cluster has only one voter, as far as this copy shows."""
         member_set = self.member_set
         if member_set is None:
             return not self.met
@@ -218,7 +221,11 @@ class Remains:
 
     @cached_property
     def condition(self) -> Literal["intact", "cut short", "damaged"]:
-        """Of a folder: its node starts as usual, waits to catch up, or refuses to start. Raises OSError."""
+        """The condition of a data folder. Raises OSError.
+
+        The node starts normally if the folder is `intact`, waits to catch up from a leader if it is `cut short`, and
+        refuses to start if it is `damaged`.
+        """
         try:
             check_not_forked(self._disk)
             read_folder_ids(self._disk)
@@ -233,7 +240,10 @@ class Remains:
         return "intact" if recovery.lost is None or sole_voter else "cut short"
 
     def admits(self, candidate: int, position: tuple[int, int]) -> bool:
-        """Whether the member of an undamaged folder may vote for a candidate, despite any loss. Raises OSError."""
+        """Returns whether this folder's member may vote for a candidate whose log ends at `position`.
+
+        The folder may be cut short, but must not be damaged. Raises OSError.
+        """
         assert self.identity is not None
         recovery = recover(ReadOnlyDisk(self._disk), owned=True)
         this, history = self.identity.member_id, recovery.member_sets(self.identity.member_set)
@@ -277,13 +287,13 @@ class Remains:
         return FoundSnapshot(self.path / name, store, index, intact)
 
     def _read_journal(self) -> int:
-        """Returns the number of the last frame."""
+        """Replays all intact frames of the journal, and returns the number of the last frame."""
         last = 0
         for name in sorted(name for name in self._disk.names() if name.startswith(PREFIX)):
             for frame, payload in SegmentReader(self._disk, name, None).intact_frames():
                 if frame > last + 1:
                     self.unverified.update(i for i in self.entries if i > self.commit_index)
-                # A start writes the last frame again, with further records.
+                # A frame number may repeat, because a starting node rewrites the last frame with further records.
                 if frame >= last:
                     last = frame
                     with contextlib.suppress(DamageError):
@@ -291,12 +301,12 @@ class Remains:
         return last
 
     def _replay(self, name: str, payload: bytes) -> None:
-        """Keeps the entries that were dropped for a snapshot, which may be damaged."""
+        """Applies the records of one frame. Entries that a snapshot has replaced are kept, in case it is damaged."""
         cleared = False
         for kind, index, term, content in journal.read_records(name, 0, payload):
             if kind == journal.ENTRY:
                 self._cut(index)
-                # The first entry after CLEAR only stands for the last one of a snapshot.
+                # Skip the first entry after CLEAR, which is only a placeholder for a snapshot's last entry.
                 if not cleared:
                     self.entries[index] = Entry(content, index, term)
                 cleared = False

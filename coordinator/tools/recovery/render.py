@@ -24,7 +24,7 @@ _ORIGINS = {
     "restored": "a snapshot of another cluster",
     "forced": "the last survivor of another cluster",
 }
-"""By `Identity.reborn`."""
+"""The description of a cluster's origin for each value of `Identity.reborn`."""
 
 
 def report_lines(report: Report) -> Iterator[str]:
@@ -104,7 +104,7 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
 
 
 def warnings(member: NewClusterMember) -> Iterator[str]:
-    """Yields warnings if the members have changed, or this machine's clock can't give the first revision."""
+    """Yields warnings if the members have changed, or no first revision can be derived from this machine's clock."""
     yield from differences(member.members_before, member.members)
     if revision_by_clock(member.revision, time.time_ns() // 1000) is None:
         yield (

@@ -35,20 +35,20 @@ from coordinator.tools.recovery.stored_state import load_state
 
 @dataclass
 class Salvaged:
-    """A state, and how it differs from that of its cluster."""
+    """A recovered state, with a list of the data that could not be recovered."""
 
     machine: StateMachine = field(default_factory=StateMachine)
     base: Path | None = None
-    """The snapshot that it began with."""
+    """The snapshot on which the state is based, or None if it was built from the journal alone."""
     index: int = 1
     term: int = 0
-    """Both of its last entry."""
+    """`index` and `term` identify the last log entry that the state includes."""
     losses: list[str] = field(default_factory=list)
     unseen: list[str] = field(default_factory=list)
     """The members whose data was not read."""
     applied: int = 0
     failed: int = 0
-    """Both count the commands after a loss."""
+    """`applied` counts the commands that were replayed after a loss, and `failed` counts how many of them failed."""
 
     @property
     def position(self) -> tuple[int, int]:
@@ -82,7 +82,7 @@ def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False)
 
 
 def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
-    """Returns the state with all that can be read; its index is 1 if that is nothing. Raises OSError."""
+    """Returns the most complete state that can be recovered. Its index is 1 if nothing is readable. Raises OSError."""
     base, machine = newest_state(history.snapshots)
     found = Salvaged(machine)
     if base is not None and base.intact is not None:
@@ -95,7 +95,7 @@ def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
             f"{found.applied:,} later commands were applied without what is lost, so their revisions and the results "
             f"of their conditions may differ; {found.failed:,} of them failed"
         )
-    # A longer log of an earlier term was replaced, so its end is no loss.
+    # Compare terms before indexes: the tail of a longer log from an earlier term was overwritten, so it is not lost.
     term, index = max(max(each.end for each in history.copies), found.position)
     end = max([index, *history.entries, *(each.index for each in history.snapshots)])
     if end > found.index:
@@ -115,7 +115,10 @@ def _read(path: Path) -> Remains:
 
 
 def _without_conflict(copies: list[Remains]) -> list[History]:
-    """Returns the groups of copies; there are several if it can't be told whether they are one history."""
+    """Groups the copies by history, and raises ConfigError if any have provably diverged.
+
+    There are several groups if the data does not show whether the copies share one history.
+    """
     if all(each.is_backup for each in copies):
         raise ConfigError("name at least one data folder")
     groups = histories(copies, evidence := Evidence())
@@ -126,7 +129,7 @@ def _without_conflict(copies: list[Remains]) -> list[History]:
 
 
 def _fragments(history: History, start: int) -> list[Fragment]:
-    """Returns the damaged snapshots that cover entries which are lost after `start`, in the order of their states."""
+    """Returns the damaged snapshots that cover entries which are lost after `start`, oldest state first."""
     gap, fragments = start + 1, []
     while gap in history.entries and not history.may_be_replaced(gap):
         gap += 1
@@ -140,14 +143,14 @@ def _fragments(history: History, start: int) -> list[Fragment]:
 
 
 def _join_fragments(found: Salvaged, history: History) -> bool:
-    """Advances a state through the damaged snapshots that add to it, each at its place in the log. False: none does."""
+    """Merges the useful parts of damaged snapshots into `found`, in log order. Returns whether any were merged."""
     fragments, sure = _fragments(history, found.index), found.index
     while any(
         sure + 1 in each.entries and each.has_committed(sure + 1) for each in history.folders
     ):
         sure += 1
     _replay(found, history, sure)
-    # Without anything earlier, even a head is of use: it says whether authentication is on.
+    # If there is no earlier data, even a snapshot's header is useful: it says whether authentication is on.
     fragments = [
         each
         for each in fragments
@@ -157,7 +160,7 @@ def _join_fragments(found: Salvaged, history: History) -> bool:
     for number, fragment in enumerate(fragments):
         place = min(each.snapshot.index for each in fragments[number:])
         if fragment.lacks_changes:
-            # An entry of the same millisecond may be only partly in it, so that one is applied again.
+            # The fragment may hold only part of an entry with the same timestamp, so that entry is applied again.
             later = (
                 index - 1
                 for index, entry in history.entries.items()
@@ -183,9 +186,10 @@ def _replay(
     stop_at_gap: bool = False,
     trusted: bool = False,
 ) -> None:
-    """Applies the entries after a state, up to `last`, committed or not. `trusted`: without a check of rights."""
+    """Applies the following entries to `found`, up to `last`, committed or not. `trusted` skips permission checks."""
     machine, entries = found.machine, history.entries
-    # The authors of later writes may be among the lost users. Their rights were checked when they wrote.
+    # Suspend authentication, because the users who made these writes may have been lost. Their permissions were checked
+    # when they wrote.
     suspended = trusted and machine.accounts.enabled
     machine.accounts.enabled &= not suspended
     for index in sorted(index for index in entries if found.index < index <= last):
@@ -212,7 +216,7 @@ def _replay(
 
 
 def _use_version(machine: StateMachine, version: int) -> None:
-    """The entry that raised the version may be lost."""
+    """Raises the state's format to `version` if necessary, because the entry that did so may be lost."""
     if version > machine.version:
         command = commands.encode_command(commands.UseVersion(version))
         machine.apply(commands.encode_bundle([commands.encode_proposal(0, 0, command)]))
@@ -229,7 +233,7 @@ def _gap(found: Salvaged, last: int, until_ms: int) -> str:
 
 
 def moment(word: str, time_ms: int) -> str:
-    """Returns a time as an addition to a sentence; empty if it is not known."""
+    """Returns a phrase such as ", until 2026-01-31 12:00:00 UTC", or an empty string if the time is unknown."""
     with contextlib.suppress(ValueError, OverflowError):
         if time_ms:
             return f", {word} {datetime.fromtimestamp(time_ms / 1_000, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -237,11 +241,11 @@ def moment(word: str, time_ms: int) -> str:
 
 
 def _write(found: Salvaged, history: History, member_set: MemberSet, output: Path) -> None:
-    """The file gets its name only after it was loaded again."""
+    """Writes the snapshot to a temporary file, checks that it can be loaded, and renames it to `output`."""
     with TemporaryDirectory(dir=output.parent, prefix=".salvage-") as folder:
         store = SnapshotStore(LocalDisk(Path(folder)))
         description = Description(found.index, found.term, member_set)
-        # A state with a loss is not the one that this log leads to.
+        # Omit the log checksums after a loss, because the state then differs from the result of that log.
         marks = (
             []
             if found.losses

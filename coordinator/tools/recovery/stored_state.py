@@ -36,7 +36,7 @@ class SnapshotFile:
     snapshot: Snapshot
 
     def load(self) -> StateMachine:
-        """Returns the state in it. Raises DamageError or ConfigError."""
+        """Returns the snapshot's state. Raises DamageError or ConfigError."""
         try:
             return load_state(self.store.slices(self.snapshot))
         except OSError as error:
@@ -57,7 +57,7 @@ def open_snapshot(path: Path) -> SnapshotFile:
 
 
 def damaged(path: Path, error: DamageError) -> DamageError:
-    """Returns the error for a file outside of data folders."""
+    """Sets the full path in `error` and returns it. Use this for a file that is not in a data folder."""
     error.file = str(path)
     return error
 
@@ -72,7 +72,7 @@ def recover(disk: Disk, *, owned: bool) -> Recovery:
 
 
 def folder_id_in(disk: Disk) -> int:
-    """Returns the id of a data folder; 0: it can't be read. Raises OSError."""
+    """Returns the id of a data folder, or 0 if the id can't be read. Raises OSError."""
     try:
         ids = read_folder_ids(disk)
     except DamageError:
@@ -119,7 +119,7 @@ class MemberData:
 
 
 def format_in(data_dir: Path) -> int:
-    """Returns the format that a data folder needs; 0: it has no member. Raises ConfigError or DamageError."""
+    """Returns the state format of a data folder, or 0 if it has no member. Raises ConfigError or DamageError."""
     if (identity := read_identity(data_dir)) is None:
         return 0
     try:
@@ -131,7 +131,7 @@ def format_in(data_dir: Path) -> int:
 
 
 def snapshot_revision_in(data_dir: Path) -> int:
-    """Returns the revision of the newest snapshot in a data folder; 0: there is none that can be read."""
+    """Returns the revision of the newest snapshot in a data folder, or 0 if it has no readable snapshot."""
     try:
         store = SnapshotStore(ReadOnlyDisk(LocalDisk(data_dir)))
         newest = store.newest()
