@@ -38,30 +38,30 @@ class Systemctl(Protocol):
 class _Swap:
     path: str
     draft: str
-    """Where the new content is prepared."""
+    """The path at which the new content is prepared."""
     aside: str
-    """Where the earlier content goes."""
+    """The path to which the previous content is moved."""
     existed: bool
     folder: bool = False
-    """Of data. The earlier one is kept for good."""
+    """Whether `path` is a data folder. A replaced data folder is kept even after the change succeeds."""
 
 
 @dataclass
 class _Plan:
     running: bool
-    """Whether the service ran before."""
+    """Whether the service was running before the change."""
     swaps: list[_Swap] = field(default_factory=list)
     restarts: bool = False
     """Whether the service may have been stopped or started."""
     enables: bool = False
     final: bool = False
-    """Whether the change is completed instead of undone."""
+    """Whether `settle` must complete the change. If False, it undoes the change."""
     used: bool = False
     """Whether the node may have written to a new data folder, which is then never deleted."""
 
 
 class Change:
-    """One change. Nothing that is put or removed has an effect before `apply`. The methods raise OSError."""
+    """A set of file changes, which take effect only when `apply` is called. The methods raise OSError."""
 
     def __init__(self, folder: Path, systemctl: Systemctl) -> None:
         self._folder = folder
@@ -86,7 +86,10 @@ class Change:
             self._add(file)
 
     def replace_data(self, folder: Path) -> tuple[Path, Path]:
-        """Replaces a data folder; returns where to create the new one, if any, and where the earlier one will be."""
+        """Plans to replace a data folder.
+
+        Returns the path at which the caller may create the new folder, and the path to which the old folder will move.
+        """
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         while any(folder.parent.glob(f"{folder.name}.*-{stamp}")):
             stamp += "+"
@@ -107,7 +110,7 @@ class Change:
         return draft
 
     def apply(self, *, restart: bool, enable: bool = False) -> None:
-        """Moves everything into place, and starts the service unless it runs."""
+        """Moves all files into place, and starts the service. A running service is restarted only with `restart`."""
         plan = self._plan
         plan.restarts, plan.enables = restart or not plan.running, enable
         self._note()
@@ -117,12 +120,13 @@ class Change:
         self._systemctl("daemon-reload")
         if not plan.restarts:
             return
-        # A node that keeps failing is not active, but systemd is about to start it again.
+        # Stop even an inactive service: systemd may be about to restart a node that keeps failing.
         self._systemctl("stop")
         if folders := [swap for swap in plan.swaps if swap.folder]:
             for swap in folders:
                 _exchange(swap)
-            # From its start on, the node may acknowledge writes that only the new folder has.
+            # Once started, the node may acknowledge writes that only the new folder has. So from here on, an
+            # interrupted change is completed, and the new folder is never deleted.
             plan.final = plan.used = True
             self._note()
         _start(self._systemctl)
@@ -138,7 +142,10 @@ class Change:
 
 @contextlib.contextmanager
 def changing(folder: Path, systemctl: Systemctl) -> Iterator[Change]:
-    """Keeps the change if the block succeeds. `folder` is for the plan. Raises BlockingIOError during another one."""
+    """Yields a `Change`, which is kept if the block succeeds, and undone if it fails.
+
+    The plan is stored in `folder`. Raises BlockingIOError if another change is in progress.
+    """
     folder.mkdir(mode=0o700, exist_ok=True)
     with _locked(folder) as lock:
         settle(folder, systemctl)
@@ -149,7 +156,7 @@ def changing(folder: Path, systemctl: Systemctl) -> Iterator[Change]:
                 yield change
                 change.conclude(keep=True)
             except Exception:
-                # On a full disk, the plan stays as it is.
+                # If the plan can't be updated, as on a full disk, `settle` follows the last stored plan.
                 with contextlib.suppress(OSError):
                     change.conclude(keep=False)
                 raise
@@ -158,7 +165,10 @@ def changing(folder: Path, systemctl: Systemctl) -> Iterator[Change]:
 
 
 def before_start(folder: Path) -> bytes:
-    """Returns a drop-in with which the unit settles a change. `+` runs the command as root, outside of the sandbox."""
+    """Returns a systemd drop-in that runs `settle` before the node starts.
+
+    The prefix `+` runs the command as root, outside the unit's sandbox.
+    """
     python = os.path.realpath(sys.executable)
     return (
         "# Completes or undoes a command of `coordinator systemd` that was interrupted.\n[Service]\n"
@@ -167,7 +177,10 @@ def before_start(folder: Path) -> bytes:
 
 
 def settle(folder: Path, systemctl: Systemctl, *, starting: bool = False) -> None:
-    """Completes or undoes the plan, if there is one; may be interrupted and repeated. `starting`: the unit calls."""
+    """Completes or undoes the stored plan, if there is one. It is safe to interrupt and repeat this function.
+
+    `starting` means that the unit is calling as it starts, so the service must not be stopped or started.
+    """
     try:
         noted = json.loads((folder / PLAN).read_bytes())
     except FileNotFoundError:
@@ -198,7 +211,7 @@ def _exchange(swap: _Swap) -> None:
     replaced = os.path.lexists(swap.draft)
     if swap.existed:
         if replaced and not swap.folder:
-            # A running node may read the file, so its name always exists.
+            # Link instead of renaming, so that the path always exists for a running node that reads the file.
             os.link(swap.path, swap.aside, follow_symlinks=False)
         else:
             os.rename(swap.path, swap.aside)
@@ -214,13 +227,13 @@ def _undo(swap: _Swap, *, keep_draft: bool) -> None:
         os.replace(swap.path, swap.draft)
     if earlier:
         os.replace(swap.aside, swap.path)
-        # It stays if both were names of the same file.
+        # `os.replace` leaves `aside` in place if both paths are hard links to the same file.
         Path(swap.aside).unlink(missing_ok=True)
     _delete(Path(swap.draft), files=not keep_draft)
 
 
 def _delete(path: Path, *, files: bool) -> None:
-    """Deletes a file or a folder; without `files`, only an empty folder."""
+    """Deletes a file or a folder. If `files` is False, it deletes `path` only if that is an empty folder."""
     if not files:
         with contextlib.suppress(OSError):
             path.rmdir()
@@ -233,7 +246,7 @@ def _delete(path: Path, *, files: bool) -> None:
 
 
 def _start(systemctl: Systemctl, *, check: bool = True) -> None:
-    # Otherwise systemd refuses after a few starts in quick succession.
+    # Reset systemd's start rate limit, which would refuse several starts in quick succession.
     systemctl("reset-failed", check=False)
     systemctl("start", check=check)
 
@@ -274,7 +287,7 @@ def _locked(folder: Path) -> Iterator[int]:
 
 @contextlib.contextmanager
 def _watched(folder: Path, lock: int) -> Iterator[None]:
-    """Runs the watcher, which shares the lock, and acts when its input ends."""
+    """Runs the watcher process, which inherits the lock, and calls `settle` when its standard input is closed."""
     with subprocess.Popen(
         [sys.executable, "-IS", folder / PROGRAM, "watch"],
         stdin=subprocess.PIPE,
@@ -284,7 +297,7 @@ def _watched(folder: Path, lock: int) -> Iterator[None]:
         start_new_session=True,
     ) as watcher:
         assert watcher.stdin is not None
-        # So it also waits for a `systemctl` that outlives the command.
+        # Child processes inherit the pipe, so the watcher also waits for a `systemctl` that outlives this command.
         os.set_inheritable(watcher.stdin.fileno(), True)
         try:
             yield
@@ -305,7 +318,7 @@ def _main(folder: Path) -> None:
         sys.stdin.buffer.read()
         settle(folder, systemctl)
     else:
-        # If the folder is locked, this start is a step of the change.
+        # If the folder is locked, a change is in progress and has started the service itself, so do nothing.
         with contextlib.suppress(BlockingIOError), _locked(folder):
             settle(folder, systemctl, starting=True)
 

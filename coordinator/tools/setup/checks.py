@@ -39,13 +39,16 @@ _FILES = (
 
 
 def settings_in(folder: Path) -> Settings:
-    """Returns the settings in a folder, with the certificates that are there."""
+    """Loads the settings file in a folder, and points its certificate paths at that folder."""
     return _moved(load({}, {}, str(folder / SETTINGS), sections=SECTIONS), {}, folder, folder)
 
 
 @contextlib.contextmanager
 def staged(files: Mapping[str, bytes], settings_dir: Path) -> Iterator[tuple[Settings, Path]]:
-    """Yields the settings that a node would have with these files, which name copies of them, and their file."""
+    """Writes `files` to a temporary folder, and yields the settings in them and the path of the settings file.
+
+    The certificate paths in the yielded settings point to the temporary copies.
+    """
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         for file, content in files.items():
@@ -62,7 +65,7 @@ def _moved(settings: Settings, names: Iterable[str], copies: Path, settings_dir:
         file = Path(getattr(settings, setting))
         if file.parent in (settings_dir, Path(SETTINGS_DIR)):
             moved = (copies if file.name in names else settings_dir) / file.name
-            settings = dataclasses.replace(settings, **{setting: str(moved)})  # type: ignore[arg-type]  # all are texts
+            settings = dataclasses.replace(settings, **{setting: str(moved)})  # type: ignore[arg-type] # all are str
     return settings
 
 
@@ -88,7 +91,7 @@ def check_certificates(settings: Settings) -> None:
 
 
 def member_in(settings: Settings | None) -> Identity | None:
-    """Returns the member whose data the node has; None: it has none that can be read."""
+    """Returns the member identity in the node's data folder, or None if it is missing or unreadable."""
     with contextlib.suppress(ConfigError, DamageError):
         return None if settings is None else read_identity(Path(settings.data_dir))
     return None
@@ -107,7 +110,7 @@ def check_same_member(before: Settings | None, after: Settings) -> None:
 
 
 def check_same_cluster(before: Settings, after: Settings) -> None:
-    """Refuses authorities of which none has signed for the members so far."""
+    """Refuses a new peer CA file if none of its CAs is related to a CA in the installed file."""
     earlier, now = (_read(each.peer_tls_ca_file) for each in (before, after))
     if earlier and now and not share_authority(earlier, now):
         raise ConfigError(
@@ -117,12 +120,12 @@ def check_same_cluster(before: Settings, after: Settings) -> None:
 
 
 def share_authority(one: bytes, other: bytes) -> bool:
-    """Returns whether two files of authorities belong to the same cluster."""
+    """Returns whether two CA files belong to the same cluster."""
     return any(_vouches(a, b) for a in _certificates(one) for b in _certificates(other))
 
 
 def adds_to(new: bytes, old: bytes) -> bool:
-    """Returns whether a file has other authorities than an earlier one, or revokes more."""
+    """Returns whether the CA file `new` has different CAs than `old`, or revokes additional certificates."""
     return set(_certificates(new)) != set(_certificates(old)) or bool(_missing_lists(new, old))
 
 
@@ -132,7 +135,7 @@ def _vouches(new: x509.Certificate, old: x509.Certificate) -> bool:
 
 
 def with_revocations(trusted: bytes, earlier: Iterable[str | Path]) -> bytes:
-    """Adds to a file of authorities those of their revocation lists in earlier files that say more than its own."""
+    """Returns the CA file `trusted`, plus each CRL of its CAs in the `earlier` files that revokes more than it does."""
     for file in earlier:
         for found in _missing_lists(_read(file), trusted):
             trusted += b"\n" * (not trusted.endswith(b"\n")) + found
@@ -140,7 +143,7 @@ def with_revocations(trusted: bytes, earlier: Iterable[str | Path]) -> bytes:
 
 
 def check_still_revoked(before: Settings, after: Settings) -> None:
-    """Refuses settings that name files of authorities without what is revoked so far."""
+    """Refuses new settings whose CA files would accept a certificate that the installed CA files revoke."""
     for setting in AUTHORITIES:
         old, new = getattr(before, setting), getattr(after, setting)
         if _missing_lists(_read(old), _read(new)):
@@ -150,7 +153,10 @@ def check_still_revoked(before: Settings, after: Settings) -> None:
 
 
 def check_revoked_in_files(settings: Settings) -> None:
-    """Refuses a node that relies on the cluster's revocations: an earlier version would accept those certificates."""
+    """Refuses a downgrade unless the CA files' CRLs list every certificate that the cluster has revoked.
+
+    Older releases know only CRLs, and would accept the other revoked certificates.
+    """
     serials = {id.partition("-")[0] for id in read_remembered(Path(settings.data_dir))}
     for file in filter(None, (getattr(settings, setting) for setting in AUTHORITIES)):
         lists = _lists(_read(file)).values()
@@ -177,7 +183,7 @@ def _missing_lists(old: bytes, new: bytes) -> list[bytes]:
 def _lists(content: bytes) -> dict[bytes, x509.CertificateRevocationList]:
     found = {}
     for text in LIST.findall(content):
-        # No node has started with a damaged one.
+        # Skip a damaged CRL. It was never in effect, because a node does not start with it.
         with contextlib.suppress(ValueError, x509.InvalidVersion):
             found[text] = x509.load_pem_x509_crl(text)
     return found

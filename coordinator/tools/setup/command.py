@@ -23,7 +23,8 @@ from coordinator.tools.setup.systemd import Service, read_archive, read_folder
 ALLOW_OUTAGE = click.option(
     "--allow-outage",
     is_flag=True,
-    help="Go on even if the cluster needs this node for its majority, or the node can't return to it.",
+    help="Continue even if stopping this node costs the cluster its majority, or the node may be unable to reconnect "
+    "to the cluster.",
 )
 SETUP_DIR = click.option(
     "--dir",
@@ -43,7 +44,7 @@ SETUP_DIR = click.option(
     type=click.Path(path_type=Path),
     default="setup",
     show_default=True,
-    help="The folder to create.",
+    help="The folder to create for the cluster's certificates and settings.",
 )
 @click.option(
     "--alias",
@@ -75,12 +76,13 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
     echo_lines(lines)
 
 
-@click.group("setup", short_help="Grows and shrinks a cluster from `coordinator init`.")
+@click.group("setup", short_help="Resizes a cluster created by `coordinator init`.")
 def setup() -> None:
-    """Grows and shrinks a running cluster from `coordinator init`.
+    """Adds and removes members of a running cluster that `coordinator init` created.
 
-    Each command changes the members as the administrator, writes them into all settings and contexts of the folder,
-    and prints the commands that take the result to the machines. It may be repeated, also after an interruption.
+    Each command connects to the cluster with the administrator's certificate, makes its change, and writes the member
+    list into all settings files and contexts in the setup folder. It then prints the commands that install the result
+    on the machines. A command may be repeated, even after an interruption.
     """
 
 
@@ -88,7 +90,7 @@ def setup() -> None:
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
 @SETUP_DIR
 def add(hosts: tuple[str, ...], folder: Path) -> None:
-    """Adds a member on each HOST, and writes its folder, with a certificate and the settings of another node."""
+    """Adds a member on each HOST, and writes its folder, with a new certificate and another node's settings."""
     echo_lines(Setup(folder).add(hosts))
 
 
@@ -100,21 +102,21 @@ def remove(names: tuple[str, ...], folder: Path) -> None:
     echo_lines(Setup(folder).remove(names))
 
 
-@setup.command("update", short_help="Makes the folder agree with the members of the cluster.")
+@setup.command("update", short_help="Writes the current members into the setup folder.")
 @SETUP_DIR
 def update(folder: Path) -> None:
-    """Makes the folder agree with the cluster, after its members were changed in another way."""
+    """Writes the current members into the setup folder, after a change by other means, such as `coordctl member`."""
     echo_lines(Setup(folder).update())
 
 
 @click.group("systemd")
 def systemd() -> None:
-    """Runs this machine's node as a service of systemd. Needs root.
+    """Runs this machine's node as a systemd service. Needs root.
 
-    `install`, `restore` and `switch` check first, and then change everything or nothing, also if they are killed. If
+    `install`, `restore` and `switch` check first, and then change everything or nothing, even if they are killed. If
     the node does not become ready, the earlier files are put back.
     """
-    # The checks use parts of a node, whose log would only repeat their errors.
+    # Log only errors: the checks run server code, whose warnings would duplicate the command's own messages.
     logs.configure("error", "text")
 
 
@@ -123,21 +125,23 @@ def systemd() -> None:
 @click.option(
     "--rejoin",
     is_flag=True,
-    help="After `coordinator setup add` or `coordctl member replace`: start with an empty data folder, and join the "
-    "others.",
+    help="Start the node with an empty data folder, and join the running cluster. Use this after `coordinator setup "
+    "add` or `coordctl member replace`.",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="Also replace the authority, the settings and the unit; the last two restart the node. Revocation lists stay.",
+    help="Replace the installed CA file, settings and systemd unit too. New settings or a new unit restart the node. "
+    "Installed revocation lists are kept.",
 )
 @ALLOW_OUTAGE
 def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
-    """Installs and starts the node from this machine's folder of `coordinator init`.
+    """Installs and starts the node from the folder that `coordinator init` wrote for this machine.
 
     DIR is that folder, or - for a tar archive of it on standard input. The command creates the user `coordinator`, and
-    writes to /etc/coordinator and /etc/systemd/system. If it is repeated, it replaces only the node's certificate,
-    and the setting `cluster` if the new one names the present members. That takes no restart.
+    writes to /etc/coordinator and /etc/systemd/system. If the node is already installed, the command replaces only the
+    node's certificate, and also the setting `cluster` if the new value names the current members. Neither change
+    restarts the node.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
     echo_lines(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
@@ -147,10 +151,11 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
 @click.argument("environment", metavar="[DIR]", required=False)
 @ALLOW_OUTAGE
 def switch(environment: str | None, allow_outage: bool) -> None:
-    """Restarts the installed node with another version: that of this command, or of the virtual environment DIR.
+    """Restarts the installed node with the Coordinator version in the virtual environment DIR.
 
-    The format is held until `coordctl upgrade finalize`, so that you can switch back. To do that, run the newer
-    version's command with the folder of the older one. Links to `coordinator` and `coordctl` in /usr/local/bin follow.
+    Without DIR, the node gets the version that runs this command. The data format stays unchanged until `coordctl
+    upgrade finalize`, so that you can switch back: run the newer version's command with the older version's DIR. The
+    symbolic links `coordinator` and `coordctl` in /usr/local/bin are updated too.
     """
     python = os.path.abspath(f"{environment}/bin/python") if environment else sys.executable
     echo_lines(Service().switch(Path(python), allow_outage=allow_outage))
@@ -161,7 +166,8 @@ def switch(environment: str | None, allow_outage: bool) -> None:
 @click.option(
     "--cluster",
     metavar="NAME=HOST:PORT,...",
-    help="The members of the new cluster, which also become the setting.  [default: the setting, unless it is stale]",
+    help="The members of the new cluster. They are also written to the installed setting `cluster`.  [default: the "
+    "installed setting, unless it is outdated]",
 )
 @REVISION_BUMP
 def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
@@ -181,8 +187,9 @@ def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
 
 @systemd.command("uninstall", short_help="Takes a removed node off this machine.")
 def uninstall() -> None:
-    """Takes a node that was removed from its cluster off this machine.
+    """Uninstalls this machine's node, which must already have been removed from its cluster.
 
-    It stops the service, and deletes its unit, settings and certificates. The data folder is renamed, and backups stay.
+    The command stops the service, and deletes its unit, settings and certificates. The data folder is renamed, and
+    backups are kept.
     """
     echo_lines(Service().uninstall())

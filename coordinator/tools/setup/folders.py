@@ -48,7 +48,7 @@ class Machine:
 
     @property
     def everywhere(self) -> str:
-        """The host that stands for all of its interfaces."""
+        """The wildcard address for listening on all of the machine's interfaces."""
         return "[::]" if ":" in self.host else "0.0.0.0"
 
 
@@ -87,7 +87,7 @@ def machines_of(arguments: Sequence[str]) -> list[Machine]:
 
 
 def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> None:
-    """Creates `folder`, whole or not at all. `aliases`: further hosts in all certificates. Raises ConfigError."""
+    """Creates `folder` atomically. `aliases` are extra hosts for every node's certificate. Raises ConfigError."""
     try:
         if os.path.lexists(folder) and (not folder.is_dir() or any(folder.iterdir())):
             raise ConfigError(
@@ -100,7 +100,7 @@ def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[s
         draft = Path(tempfile.mkdtemp(prefix=f".{folder.name}.", dir=folder.parent))
         try:
             _fill(draft, machines, aliases)
-            # Fails if the folder has got content meanwhile.
+            # The rename fails if files have been put into `folder` in the meantime.
             os.rename(draft, folder)
         finally:
             shutil.rmtree(draft, ignore_errors=True)

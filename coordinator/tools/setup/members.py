@@ -24,25 +24,25 @@ from coordinator_common.tls import Tls, secured
 
 ASK_S = 5.0
 ATTEMPTS = 6
-"""A member that was restarted just now needs a moment to connect to all others."""
+"""How often the majority is checked. A member that has just restarted needs a moment to connect to its peers."""
 PAUSE_S = 0.5
 START_S = 600.0
-"""As TimeoutStartSec in the unit."""
+"""How long a node may take to start. This matches TimeoutStartSec in the unit."""
 RETURN_S = 60.0
 """How long a node that has started may take to find the leader."""
 ANYWAY = "or go on with --allow-outage"
 
 
 class Members:
-    """The cluster as a node with these settings sees it. Its certificate is enough: the status needs no user."""
+    """Queries the cluster with a node's settings and certificate. Status requests need no user login."""
 
     def __init__(self, settings: Settings, client: Settings | None = None) -> None:
-        """`client`: settings whose certificate is shown instead of the node's."""
+        """If `client` is given, the certificate in those settings is presented instead of the node's."""
         self._settings = settings
         self._client = client or settings
 
     def status(self, address: str = "") -> cluster_pb2.StatusResponse | None:
-        """Returns the status of a node, by default of this one; None: it does not answer."""
+        """Returns the status of the node at `address` (by default the local node), or None if it does not answer."""
         status: cluster_pb2.StatusResponse | None
         status = self._ask(address, "Status", cluster_pb2.StatusRequest())
         return status
@@ -52,7 +52,7 @@ class Members:
         return [] if reply is None else list(reply.members)
 
     def _others(self) -> list[list[cluster_pb2.Member]]:
-        """Returns the members as each other node in the settings lists them, if it answers."""
+        """Asks each other node in the settings for its member list, and returns the lists of the nodes that answer."""
         addresses = dataclasses.replace(self._settings, rejoin=True).join_addresses
         with ThreadPoolExecutor() as threads:
             return list(filter(None, threads.map(self._list, addresses)))
@@ -61,7 +61,10 @@ class Members:
         return next((each for each in members if each.name == self._settings.name), None)
 
     def are(self, cluster: Collection[Member], *, ask_others: bool = False) -> bool | None:
-        """Returns whether a setting `cluster` has all voters, and only members; None: no node with a leader says."""
+        """Returns whether `cluster` includes all current voters and names only current members.
+
+        Returns None if no node that knows a leader answers.
+        """
         lists = [own] if (own := self._list()) or not ask_others else self._others()
         for members in lists:
             if any(each.leader for each in members):
@@ -87,11 +90,12 @@ class Members:
                 )
 
     def check_restored_alike(self, present_id: int | None, new_id: int) -> None:
-        """Raises ConfigError if other nodes were restored in another way, and wait for this one.
+        """Raises ConfigError if other nodes were restored from another snapshot or settings, and await this node.
 
-        The ids are those of this member. They follow from the snapshot and the settings of a restore.
+        `present_id` and `new_id` are this member's ids before and after the restore. A restore derives member ids from
+        its snapshot and settings, so different ids reveal a mismatch.
         """
-        # A node that waits itself is being corrected.
+        # If this node is itself still waiting for its cluster to form, the user is correcting an earlier restore.
         if (status := self.status()) is not None and not status.header.cluster_id:
             return
         found = [own for members in self._others() if (own := self._own_in(members))]
@@ -104,7 +108,7 @@ class Members:
             )
 
     def check_removed(self) -> None:
-        """Raises ConfigError if a node lists this one as a member."""
+        """Raises ConfigError if any node still lists this node as a member."""
         name = self._settings.name
         if any(map(self._own_in, self._others() or [self._list()])):
             raise ConfigError(
@@ -121,14 +125,14 @@ class Members:
                 continue
             voters = [each for each in members if each.voter]
             others = [each for each in voters if each.name != name]
-            # A learner is not needed, and a cluster of one has nobody to wait for.
+            # A learner does not count for the majority, and a single voter can never restart without an outage.
             if len(others) in (0, len(voters)):
                 return
             absent = [each.name for each in others if not self._takes_part(each)]
             present, majority = len(others) - len(absent), len(voters) // 2 + 1
             if present >= majority:
                 return
-            # The change may be what brings the majority back.
+            # If the majority is already lost, allow the restart, because the change may restore the majority.
             lost = present + 1 < majority and not any(each.leader for each in members)
             if lost and attempt == ATTEMPTS - 1:
                 return
@@ -141,12 +145,12 @@ class Members:
             return False
         status = self.status(member.client_address) if member.client_address else None
         if status is None or status.name != member.name:
-            # Its address for clients may be out of reach from here.
+            # The member's client address may be unreachable from here, so rely on whether its lag is reported.
             return member.HasField("lag")
         return takes_part(status)
 
     def check_replaced(self, earlier_id: int | None) -> None:
-        """Raises ConfigError unless the others wait for a new member with this node's name."""
+        """Raises ConfigError unless the other members are waiting for a new member with this node's name."""
         name, addresses = self._settings.name, self._settings.join_addresses
         problem = f"no other member answers at {', '.join(addresses)}: {name} can't join them"
         if not addresses:

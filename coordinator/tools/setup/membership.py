@@ -50,7 +50,7 @@ _NO_MEMBER = cluster_pb2.Member()
 
 
 class Setup:
-    """The folder of `coordinator init`, and its running cluster."""
+    """A setup folder that `coordinator init` has written, and the running cluster that belongs to it."""
 
     def __init__(self, folder: Path) -> None:
         self._folder, self._admin = folder, folder / ADMIN
@@ -97,7 +97,7 @@ class Setup:
         addresses = {each.name: each.peer_address for each in self._listed()}
         addresses |= {name: each.peer_address for name, each in members.items()}
         self._cluster.avoid([_host(addresses[name]) for name in names if name in addresses])
-        # Those that are down go first, as the others may be needed for a majority.
+        # Remove disconnected members first, because the connected members may be needed for a majority.
         for member in sorted(members.values(), key=lambda each: each.connected):
             if member.name in names:
                 self._cluster.change("MemberRemove", cluster_pb2.MemberRemoveRequest(id=member.id))
@@ -111,9 +111,12 @@ class Setup:
         yield from self.update(steps if steps[1:] else ())
 
     def update(self, first: Sequence[str] = (), skipped: Sequence[str] = ()) -> Iterator[str]:
-        """Writes the present members into all settings and contexts. `first`: steps before the installations."""
+        """Writes the current members into all settings and contexts.
+
+        The lines in `first` are printed before the install commands. Nodes in `skipped` get no install command.
+        """
         members, nodes = self._members(), self._nodes()
-        # A learner without a folder is a read replica, which a restore must not make a voter.
+        # Leave out learners without a folder. They are read replicas, and a restore would make them voters.
         cluster = tuple(
             Member(name, each.peer_address)
             for name, each in members.items()
@@ -164,11 +167,11 @@ class Setup:
     def _machines(
         self, arguments: Sequence[str], members: dict[str, cluster_pb2.Member]
     ) -> list[Machine]:
-        """Names the machines. One that is a member already keeps its name."""
+        """Parses the arguments, and chooses a name for each unnamed host. An existing member keeps its name."""
         by_host = {_host(each.peer_address): name for name, each in members.items()}
         given = {each.rpartition("=")[0] for each in arguments}
         taken = {name.lower() for name in (*members, *self._nodes(), *given)}
-        # Logs and backups of a removed node have its name.
+        # Don't reuse the name of a removed node, because old logs and backups still carry that name.
         taken |= {file.stem.removeprefix("removed-") for file in self._admin.glob("removed-*.pem")}
         free = (
             name
@@ -205,7 +208,10 @@ class Setup:
         return describe(read_file(self._folder / name / f"node-{name}.pem")).hosts
 
     def _write_folder(self, machine: Machine, members: dict[str, cluster_pb2.Member]) -> str:
-        """Creates a folder like that of another node, whose name it returns: some settings must agree."""
+        """Creates a new node's folder from an existing node's folder, and returns the name of the existing node.
+
+        The settings are copied because some of them must be equal on all nodes.
+        """
         models = [name for name in self._nodes() if name in members]
         if not models:
             raise ConfigError(f"no member has a folder in {self._folder}")
@@ -240,7 +246,7 @@ class Setup:
         return model.name
 
     def _delete_folder(self, name: str) -> str:
-        """Deletes the files of `coordinator init`, except for the certificate, which is needed to revoke it."""
+        """Deletes a node's generated files, but moves its certificate to `admin`, so that it can still be revoked."""
         folder, kept = self._folder / name, self._admin / f"removed-{name}.pem"
         pair = CertificateFolder(folder).pair(f"node-{name}")
         try:
@@ -262,7 +268,7 @@ class Setup:
         return context
 
     def _update_contexts(self, cluster: tuple[Member, ...]) -> Iterator[str]:
-        """Replaces the endpoints of the earlier members. Others, such as a load balancer, stay."""
+        """Updates the members' endpoints in the contexts. Other endpoints, such as a load balancer, are kept."""
 
         def endpoints(members: Sequence[Member]) -> list[str]:
             return [Machine("", _host(each.peer_address)).address(CLIENT_PORT) for each in members]

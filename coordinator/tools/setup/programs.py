@@ -15,7 +15,7 @@ from pathlib import Path
 from coordinator.errors import ConfigError
 
 HIDDEN_FROM_SERVICE = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
-"""By ProtectHome and PrivateTmp in the unit."""
+"""The folders that the unit's ProtectHome and PrivateTmp hide from the service."""
 
 _START = re.compile(r"^ExecStart=(.+?) serve\b", re.MULTILINE)
 _PYTHON = re.compile(r'"([^"\\%]+)" -P -m coordinator')
@@ -32,25 +32,28 @@ modules = "server/readiness", "certificates/revoked_by_cluster", "signals"
 has = [os.path.exists(f"{__path__[0]}/{name}.py") for name in modules]
 print(json.dumps([__version__, getattr(model, "VERSION", 1), *has, __path__[0], refusal]))
 """
-"""Uses only what every release has. They can't be told apart by their numbers: two are called 0.1.0."""
+"""A script that prints the capabilities of an installation. It uses only APIs that every release has.
+
+It probes for features because version numbers are ambiguous: two releases are called 0.1.0.
+"""
 
 
 @dataclass(frozen=True)
 class Release:
-    """What an installation says of itself."""
+    """The version and capabilities of an installed release."""
 
     version: str
     format_max: int
     notifies: bool
-    """Whether it tells systemd when it is ready."""
+    """Whether the release tells systemd when it is ready."""
     revokes: bool
-    """Whether it refuses the certificates of `coordctl cert revoke`."""
+    """Whether the release refuses certificates that were revoked with `coordctl cert revoke`."""
     reloads: bool
-    """Whether SIGHUP reloads its certificates, instead of killing it."""
+    """Whether SIGHUP makes a node of this release reload its certificates, instead of killing the node."""
 
 
 def examine(python: Path, settings: Path) -> Release:
-    """Asks the installation of a Python, which must accept a file of settings."""
+    """Returns the release installed for the interpreter `python`, and checks that it accepts the settings file."""
     try:
         done = subprocess.run(
             [python, "-P", "-c", _QUESTION, settings],
@@ -75,7 +78,7 @@ def examine(python: Path, settings: Path) -> Release:
 
 
 def check_visible(*paths: str) -> None:
-    """Refuses what the sandbox hides."""
+    """Raises ConfigError if the unit's sandbox hides any of these paths from the service."""
     for path in paths:
         if any(Path(path).is_relative_to(hidden) for hidden in HIDDEN_FROM_SERVICE):
             raise ConfigError(
@@ -84,23 +87,23 @@ def check_visible(*paths: str) -> None:
 
 
 def program_of(python: str) -> str:
-    """Returns the command in a unit that runs the installation of a Python."""
+    """Returns the command for a unit's ExecStart that runs Coordinator with the interpreter `python`."""
     check_visible(python, os.path.realpath(python))
     quoted = python.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{quoted}" -P -m coordinator'
 
 
 def program_in(unit: str) -> str:
-    """Returns the command with which a unit serves; empty: it has none."""
+    """Returns the part of a unit's ExecStart before `serve`, or an empty string if there is no such line."""
     return found[1] if (found := _START.search(unit)) else ""
 
 
 def python_in(unit: str) -> Path | None:
-    """Returns the Python that a unit runs, if that exists and `program_of` has put it there."""
+    """Returns the interpreter in a unit's ExecStart, if it exists and `program_of` wrote that line; otherwise None."""
     found = _PYTHON.fullmatch(program_in(unit))
     return Path(found[1]) if found and os.path.exists(found[1]) else None
 
 
 def with_program(unit: str, program: str) -> str:
-    """Returns a unit that serves with another command."""
+    """Returns the text of a unit with `program` as the command in its ExecStart."""
     return _START.sub(lambda _: f"ExecStart={program} serve", unit)

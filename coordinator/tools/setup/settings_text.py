@@ -23,13 +23,13 @@ def with_cluster(content: bytes, cluster: tuple[Member, ...]) -> bytes:
     if set(cluster_in(content)) == set(cluster):
         return content
     if _values(content).get("join") and not _values(content).get("rejoin"):
-        # They exclude each other.
+        # Without `rejoin`, the settings `join` and `cluster` exclude each other.
         content = _with(content, "join", "")
     return _with(content, "cluster", cluster_text(cluster))
 
 
 def for_machine(content: bytes, before: Machine, after: Machine) -> bytes:
-    """Returns the settings of one machine for another: with its name, its certificate and its host in addresses."""
+    """Adapts the settings of machine `before` to `after`, by replacing the name, certificate paths and addresses."""
     for name, value in _values(content).items():
         if not isinstance(value, str) or name == "cluster":
             continue

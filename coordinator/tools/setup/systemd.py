@@ -62,7 +62,7 @@ def read_folder(folder: Path) -> dict[str, bytes]:
 
 
 def read_archive(source: BinaryIO) -> dict[str, bytes]:
-    """The same from a tar archive of such a folder."""
+    """Returns the files in a tar archive of a machine's folder, by name."""
     files: dict[str, bytes] = {}
     try:
         with tarfile.open(fileobj=source, mode="r|*") as archive:
@@ -93,7 +93,7 @@ def _complete(files: dict[str, bytes]) -> dict[str, bytes]:
 
 @dataclass(frozen=True)
 class Service:
-    """The service on this machine. The methods return what they did."""
+    """The systemd service on this machine. Each public method returns lines that tell the user what it did."""
 
     settings_dir: Path = Path(SETTINGS_DIR)
     units_dir: Path = Path(UNITS_DIR)
@@ -102,7 +102,7 @@ class Service:
     def install(
         self, files: Mapping[str, bytes], *, rejoin: bool, force: bool, allow_outage: bool = False
     ) -> list[str]:
-        """Installs and starts the node. Existing settings stay unless `force`."""
+        """Installs and starts the node. Existing settings are replaced only with `force`."""
         _check_machine()
         with self._changing("install the node") as change:
             if rejoin and change.running:
@@ -140,7 +140,7 @@ class Service:
             with checks.staged(_by_name(wanted), self.settings_dir) as (settings, _):
                 if before is not None and before.name != settings.name:
                     change.remove(self.settings_dir / f"node-{before.name}.key")
-            # Another folder is the operator's: if it is missing, its disk may not be mounted.
+            # Create only the default backup folder. If a custom folder is missing, its disk may not be mounted.
             if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
                 _provide(Path(BACKUP_DIR))
             if rejoin:
@@ -173,13 +173,13 @@ class Service:
         wanted[trusted] = checks.with_revocations(files[TRUSTED], [trusted, *named])
         text = files[UNIT].decode(errors="replace")
         if programs.program_in(text) == f"{COMMANDS_DIR}/coordinator":
-            # Only `switch` changes the version.
+            # Keep the installed interpreter, because only `switch` may change the version.
             python = programs.python_in(_content(unit).decode(errors="replace"))
             program = _program() if python is None else programs.program_of(str(python))
             text = programs.with_program(text, program)
         wanted[unit] = text.encode()
         kept = []
-        # The operator may have edited all but the node's certificate.
+        # Without `force`, keep the installed CA file, settings and unit, because the operator may have edited them.
         for file in () if force else (trusted, self.settings_dir / SETTINGS, unit):
             if file.exists() and (content := file.read_bytes()) != wanted[file]:
                 if file.name == SETTINGS and before is not None:
@@ -224,7 +224,7 @@ class Service:
                 checks.check_same_cluster(before, after)
 
     def _check_accepted(self, wanted: Mapping[Path, bytes], before: Settings) -> None:
-        """Refuses a certificate that the running node refuses from a client: so would the other members."""
+        """Tries the new certificate as a client of the running node. If the node refuses it, its peers would too."""
         with checks.staged(_by_name(wanted), self.settings_dir) as (after, _):
             new = _content(Path(after.tls_cert_file))
             if not new or new == _content(Path(before.tls_cert_file)):
@@ -238,7 +238,10 @@ class Service:
     def restore(
         self, snapshot: Path | BinaryIO, revision_bump: int, cluster: tuple[Member, ...] = ()
     ) -> list[str]:
-        """Restarts the node as a member of a new cluster from a snapshot. `cluster`: replaces that setting."""
+        """Restarts the node as a member of a new cluster from a snapshot.
+
+        If `cluster` is given, it replaces the installed setting `cluster`.
+        """
         _check_machine()
         with self._changing("restore the node") as change, contextlib.ExitStack() as stack:
             settings, account = self._installed(), _account()
@@ -256,17 +259,18 @@ class Service:
             restored.mkdir(mode=0o700)
             os.chown(restored, account.pw_uid, account.pw_gid)
             if not isinstance(snapshot, Path):
-                # In there, it goes with an interrupted change.
+                # Store the input inside the new data folder, so that undoing an interrupted change deletes it too.
                 received = Path(tempfile.mkdtemp(dir=restored), "standard input")
                 stack.callback(shutil.rmtree, received.parent)
                 with open(received, "wb") as copy:
                     shutil.copyfileobj(snapshot, copy)
                 snapshot = received
             warn_of_newer_data(snapshot, settings)
-            # The node runs on until the snapshot has proved to be whole.
+            # The node keeps running until the snapshot has been verified.
             member = restore_as(settings, snapshot, revision_bump, restored, chosen=bool(cluster))
             stack.close()
-            # It would return as the same member, without its votes and the entries that it has acknowledged.
+            # Refuse to repeat a restore: the node would return as the same member, but without its votes and the
+            # entries that it has acknowledged.
             if member.cluster_key == cluster_key_in(data_dir):
                 raise ConfigError(
                     "this node was already restored from this snapshot: to go back to it once more, give "
@@ -286,7 +290,7 @@ class Service:
         return lines
 
     def uninstall(self) -> list[str]:
-        """Stops a node that is no member any more, and deletes its files. It can be repeated until that is done."""
+        """Stops a node that is no longer a member, and deletes its files. An interrupted run can be repeated."""
         _check_machine()
         with self._changing("uninstall the node"):
             settings, unit, lines = self._installed(), self.units_dir / UNIT, []
@@ -302,14 +306,14 @@ class Service:
                 lines.append(f"the data is in {data_dir.rename(aside)}")
             files = [unit, *map(self._drop_in, ("rejoin", "hold", "silent", "reload", "change"))]
             files += sorted(file for file in self.settings_dir.iterdir() if _belongs(file.name))
-            # The settings go last, as a repetition needs them.
+            # Delete the settings last, because repeating an interrupted run needs them.
             for file in sorted(files, key=lambda file: file.name == SETTINGS):
                 file.unlink(missing_ok=True)
             _systemctl("daemon-reload")
         return [*lines, f"deleted the unit, settings and certificates of {settings.name}"]
 
     def switch(self, python: Path, *, allow_outage: bool) -> list[str]:
-        """Restarts the node with the installation of a Python, and holds the format."""
+        """Restarts the node with the release installed for the interpreter `python`, with `hold_format` on."""
         _check_machine()
         with self._changing("switch the version") as change:
             settings, file = self._installed(), self.units_dir / UNIT
@@ -357,7 +361,7 @@ class Service:
                 raise ConfigError(
                     "another `coordinator systemd` is changing this machine: try again when it is done"
                 ) from None
-            # First in place and last undone, as it guards all other files.
+            # This drop-in recovers from an interrupted change, so it is installed first and undone last.
             if _content(self._drop_in("change")) != (content := before_start(folder)):
                 change.put(self._drop_in("change"), content, 0o644)
             yield change
@@ -365,10 +369,10 @@ class Service:
     def _apply(
         self, change: Change, *, restart: bool, in_cluster: bool, enable: bool = False
     ) -> None:
-        """Applies a change, and waits for the node. `in_cluster`: it must find its leader again."""
+        """Applies a change, and waits for the node. With `in_cluster`, waits until the node has a leader again."""
         try:
             change.apply(restart=restart, enable=enable)
-            # systemd also hears that a node is ready if that has found no majority.
+            # A node reports readiness to systemd even if it has found no majority, so ask the node directly.
             if in_cluster or (restart and not self._notifies()):
                 Members(checks.settings_in(self.settings_dir)).await_node(
                     lambda: _systemctl("is-active", check=False), in_cluster=in_cluster
@@ -393,7 +397,7 @@ class Service:
 
 
 def _with_present_members(installed: bytes, given: bytes, before: Settings) -> bytes:
-    """Returns the installed settings with `cluster` from the given ones, if that names the present members."""
+    """Returns the installed settings, with `cluster` taken from `given` if that value names the current members."""
     with contextlib.suppress(ConfigError):
         cluster = cluster_in(given)
         named = before.name in {each.name for each in cluster}
@@ -409,7 +413,7 @@ def _is_alone(settings: Settings) -> bool:
 
 
 def _prepare_restart(settings: Settings, *, allow_outage: bool) -> bool:
-    """Refuses to stop a running node that is needed; returns whether it must find its leader again afterwards."""
+    """Refuses a restart that would cost the majority. Returns whether the node must have a leader afterwards."""
     if allow_outage:
         return False
     members = Members(settings)
@@ -418,7 +422,7 @@ def _prepare_restart(settings: Settings, *, allow_outage: bool) -> bool:
 
 
 def _replace_data(change: Change, settings: Settings) -> tuple[Path, list[str]]:
-    """Returns where the new data folder is prepared, and a line about the earlier one."""
+    """Plans to replace the data folder. Returns the path for the new folder, and a message about any old data."""
     data_dir = Path(settings.data_dir).resolve()
     if os.path.ismount(data_dir):
         raise ConfigError(
@@ -438,7 +442,10 @@ def _content(file: Path) -> bytes:
 
 
 def _owner(file: Path, account: pwd.struct_passwd) -> tuple[int, int]:
-    """Returns the user and group that a file has, if the service can read it with them; else those for a new one."""
+    """Returns the uid and gid for a file that the service must be able to read.
+
+    An existing file keeps its user, and also its group if the service owns it. All other files get the service's group.
+    """
     with contextlib.suppress(FileNotFoundError):
         found = file.stat()
         return found.st_uid, found.st_gid if found.st_uid == account.pw_uid else account.pw_gid
@@ -471,11 +478,11 @@ def _account() -> pwd.struct_passwd:
 
 
 def _provide(folder: Path) -> None:
-    """Creates a folder for the service alone, or hands over one that exists, such as that of a new disk."""
+    """Creates a private folder for the service, or gives it an existing root-owned folder, such as a new mount."""
     folder.parent.mkdir(mode=0o755, exist_ok=True)
     folder.mkdir(mode=0o700, exist_ok=True)
     account = _account()
-    # A file server may decide on the owner. The node reports it if it can't write there.
+    # A network file system may refuse the chown. If the node then can't write there, it reports that itself.
     with contextlib.suppress(PermissionError):
         if folder.stat().st_uid == 0:
             os.chown(folder, account.pw_uid, account.pw_gid)
@@ -494,7 +501,7 @@ def _run(*command: str, check: bool = True) -> bool:
             capture_output=True,
             text=True,
             errors="replace",
-            # The watcher of a change waits for all that hold its pipe.
+            # Pass on the watcher's pipe, so that the watcher waits for this process too; see `change._watched`.
             close_fds=False,
         )
     if check and done.returncode:
