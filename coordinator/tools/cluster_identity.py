@@ -8,23 +8,23 @@ from typing import NamedTuple
 
 
 class Identity(NamedTuple):
-    """What one server shows of its cluster. Each field is empty if it is unknown."""
+    """The facts that one server reports about its cluster. Each field is empty if it is unknown."""
 
     cluster_id: str = ""
-    """Only Coordinator sends one."""
+    """The cluster's id, which only Coordinator's nodes send."""
     peers: frozenset[str] = frozenset()
     """The addresses of the servers in Raft."""
     instances: frozenset[str] = frozenset()
-    """What is registered. The servers of a cluster share it, but a program may register with several clusters."""
+    """The registered instances. A cluster's servers all list them, but a program may register with several clusters."""
 
     def is_same(self, other: Identity) -> bool:
-        """Returns whether both are known to be one cluster."""
+        """Returns whether both servers are known to belong to the same cluster."""
         if self.cluster_id and other.cluster_id:
             return self.cluster_id == other.cluster_id
         return not self.peers.isdisjoint(other.peers)
 
     def is_another(self, other: Identity) -> bool:
-        """Returns whether they are known to be two clusters."""
+        """Returns whether the two servers are known to belong to different clusters."""
         if self.cluster_id and other.cluster_id:
             return self.cluster_id != other.cluster_id
         pairs = (self.peers, other.peers), (self.instances, other.instances)

@@ -25,7 +25,7 @@ class Endpoints:
     """The nodes of one cluster that answer. Only a certificate is used to log in. All methods raise ConfigError."""
 
     def __init__(self, context: str, advice: str) -> None:
-        """`context`: as for `coordctl`. `advice`: what to do if the cluster can't be asked."""
+        """`context` is a `coordctl` context. `advice` is appended to the error if no node answers a request."""
         try:
             target = find_target(context)
             self._tls = None if target.tls is None else secured(target.tls)
@@ -47,7 +47,7 @@ class Endpoints:
         self._addresses.sort(key=lambda each: split_address(each)[0] in hosts)
 
     def ask(self, method: str, request: object) -> Any:
-        """Returns the first reply to a read of the service `Cluster`."""
+        """Calls a read-only method of the gRPC service `Cluster` on each node in turn, and returns the first reply."""
         for address in self._addresses:
             try:
                 return self._call(address, method, request, CALL_S)
@@ -58,7 +58,7 @@ class Endpoints:
         )
 
     def change(self, method: str, request: object) -> None:
-        """Makes a write of that service, once."""
+        """Calls a method of the gRPC service `Cluster` that changes the cluster, without retrying."""
         try:
             self._call(self._addresses[0], method, request, CALL_S)
         except grpc.RpcError as error:

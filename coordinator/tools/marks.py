@@ -1,6 +1,6 @@
 """The metadata names with which imports and bridges mark their copies, so that a copy is never copied back."""
 
 IMPORTED = "imported-from"
-"""On the nodes that `import-consul` writes."""
+"""The metadata name that marks the catalog nodes which `import-consul` writes."""
 BRIDGED = "bridged-from"
-"""On a bridge's copy of an instance: the registries that it came through, from the first on, separated by commas."""
+"""The metadata name that marks a bridge's copy. Its value lists the registries it came through, separated by commas."""

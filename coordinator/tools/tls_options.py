@@ -14,25 +14,25 @@ VARIABLES = {
     "etcd": ("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"),
     "Consul": ("CONSUL_CACERT", "CONSUL_CLIENT_CERT", "CONSUL_CLIENT_KEY"),
 }
-"""The environment variables for the files of the systems that have any."""
+"""The environment variables for each system's CA file, certificate and key. Other systems have no such variables."""
 FILES = ("cacert", "cert", "key")
 
 Command = Callable[..., None]
 
 
 def tls_options(system: str) -> Callable[[Command], Command]:
-    """Returns what adds the options for Coordinator, and those for another system."""
+    """Returns a decorator that adds the TLS options for Coordinator and for the other system."""
     sides = (
         ("Coordinator", "", "our", "Coordinator", "Coordinator's nodes"),
-        (system, f"{system.lower()}-", "their", f"the {system}", f"the {system}"),
+        (system, f"{system.lower()}-", "their", system, f"the {system} servers"),
     )
 
     def add(command: Command) -> Command:
         for name, prefix, whose, it, servers in reversed(sides):
             helps = (
-                f"Authorities (PEM) that signed the certificates of {servers}.",
+                f"CA certificates (PEM) for verifying {servers}.",
                 f"Client certificate (PEM) for {it}.",
-                "Private key of this certificate (PEM).",
+                f"Private key (PEM) of the client certificate for {it}.",
             )
             options = zip(FILES, VARIABLES.get(name, (None, None, None)), helps, strict=True)
             for file, variable, help in reversed(list(options)):
@@ -49,6 +49,6 @@ def tls_options(system: str) -> Callable[[Command], Command]:
 
 
 def tls_of(given: Mapping[str, Any]) -> tuple[Tls, Tls]:
-    """Returns the files for Coordinator and those for the other system, from the parameters of a command."""
+    """Returns the TLS files for Coordinator and for the other system, from the parameters of a command."""
     ours, theirs = (Tls(*(given[f"{w}_{file}"] for file in FILES)) for w in ("our", "their"))
     return ours, theirs
