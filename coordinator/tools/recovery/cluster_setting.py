@@ -74,31 +74,46 @@ def check_current(settings: Settings, last: MemberSet) -> None:
 
 
 def _staleness(settings: Settings, last: MemberSet) -> str:
-    name, token = settings.name, settings.cluster_token
-    wanted, voters = settings.first_members, _voters(last)
-    named, known = {each.name for each in wanted}, {each.name for each in last.members}
-    missing = [each for each in last.members if each.voter and each.name not in named]
+    """Returns why the settings look like an outdated member list, or an empty string if they don't."""
+    name, wanted = settings.name, settings.first_members
     same_machines = any(Member(each.name, each.address) in wanted for each in last.members)
     if not settings.cluster:
-        if wanted != voters and (same_machines or settings.join):
+        if wanted != _voters(last) and (same_machines or settings.join):
             return f"{name} has no setting `cluster`, and would become a cluster of its own"
         return ""
     if any(each.name == name and has_moved(settings, each.address) for each in last.members):
         return f"the setting `cluster` has an earlier address of {name}"
     if not same_machines:
         return ""
-    if missing:
-        # The first members were all in the setting once.
-        edited = any(each.id == member_id(token, each.name) for each in missing)
-        if settings.join_addresses or not edited:
-            return f"the setting `cluster` lacks {', '.join(each.name for each in missing)}"
-    further = sorted(named - known)
-    # Of removed members, only the ids are known, and only those of first members follow from their names.
-    removed = [each for each in further if member_id(token, each) in last.removed]
-    if removed := removed or (further if len(further) <= len(last.removed) else []):
+    return _missing_voters(settings, last) or _extra_members(settings, last)
+
+
+def _missing_voters(settings: Settings, last: MemberSet) -> str:
+    """Describes the voters that the setting `cluster` lacks. Returns "" if it lacks none, or does so on purpose."""
+    named = {each.name for each in settings.first_members}
+    missing = [each for each in last.members if each.voter and each.name not in named]
+    lacks_founder = any(each.id == member_id(settings.cluster_token, each.name) for each in missing)
+    # A founding member's setting once named all founders, so it can lack a founder only if someone has edited it.
+    deliberate = lacks_founder and not settings.join_addresses
+    if missing and not deliberate:
+        return f"the setting `cluster` lacks {', '.join(each.name for each in missing)}"
+    return ""
+
+
+def _extra_members(settings: Settings, last: MemberSet) -> str:
+    """Describes the non-members in the setting `cluster`. Returns "" if it has none, or has them on purpose."""
+    named = {each.name for each in settings.first_members}
+    extra = sorted(named - {each.name for each in last.members})
+    # Only the ids of removed members are stored, and only a founding member's id can be computed from its name. If no
+    # id matches, assume that the extra names were removed, provided that enough members have been removed.
+    removed = [each for each in extra if member_id(settings.cluster_token, each) in last.removed]
+    if not removed and len(extra) <= len(last.removed):
+        removed = extra
+    if removed:
         return f"the setting `cluster` still has {', '.join(removed)}"
-    if settings.join_addresses and 2 * len(further) > len(named):
-        return f"{', '.join(further)} joined later, and could form a cluster without the others"
+    extra_are_majority = 2 * len(extra) > len(named)
+    if settings.join_addresses and extra_are_majority:
+        return f"{', '.join(extra)} joined later, and could form a cluster without the others"
     return ""
 
 
