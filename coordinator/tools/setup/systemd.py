@@ -16,7 +16,7 @@ import sys
 import tarfile
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
@@ -114,13 +114,8 @@ class Service:
                 before = checks.settings_in(self.settings_dir)
             wanted, kept = self._choose(files, before, force=force)
             changed = {file: new for file, new in wanted.items() if _content(file) != new}
-            if kept and not changed and not rejoin:
-                raise ConfigError(f"nothing was installed: {kept[0]} differs; --force replaces it")
-            lines = [f"kept {file}, which differs; --force replaces it" for file in kept]
-            # Without `force`, only `cluster` changes in existing settings, which a running node does not use.
-            restart = any(
-                file.name in (SETTINGS, UNIT) and (force or not file.exists()) for file in changed
-            )
+            lines = _report_kept(kept, has_effect=bool(changed) or rejoin)
+            restart = _needs_restart(changed, force=force)
             self._check(wanted, before, rejoin=rejoin, allow_outage=allow_outage)
             in_cluster = False
             if change.running and before is not None:
@@ -129,25 +124,8 @@ class Service:
                 if changed and not allow_outage:
                     self._check_accepted(wanted, before)
 
-            account = _account()
-            if before is None and self.settings_dir.is_dir():
-                self.settings_dir.chmod(0o755)
-            for file, content in changed.items():
-                if file.name == UNIT:
-                    change.put(file, content, 0o644)
-                else:
-                    change.put(file, content, 0o640, _owner(file, account))
-            with checks.staged(_by_name(wanted), self.settings_dir) as (settings, _):
-                if before is not None and before.name != settings.name:
-                    change.remove(self.settings_dir / f"node-{before.name}.key")
-            # Create only the default backup folder. If a custom folder is missing, its disk may not be mounted.
-            if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
-                _provide(Path(BACKUP_DIR))
-            if rejoin:
-                change.put(self._drop_in("rejoin"), _REJOIN, 0o644)
-                lines += _replace_data(change, settings)[1]
-            elif _is_alone(settings) or (force and checks.member_in(settings) is None):
-                change.remove(self._drop_in("rejoin"))
+            settings = self._put_files(change, wanted, changed, before)
+            lines += self._prepare_data(change, settings, rejoin=rejoin, force=force)
             self._apply(change, restart=restart, in_cluster=in_cluster, enable=True)
         if before is not None and Members(before).are(settings.first_members) is False:
             lines.append(
@@ -155,6 +133,41 @@ class Service:
                 "and install again"
             )
         return [*lines, f"{settings.name} runs"]
+
+    def _put_files(
+        self,
+        change: Change,
+        wanted: Mapping[Path, bytes],
+        changed: Mapping[Path, bytes],
+        before: Settings | None,
+    ) -> Settings:
+        """Adds the changed files to `change`, and removes a renamed node's old key. Returns the new settings."""
+        account = _account()
+        if before is None and self.settings_dir.is_dir():
+            self.settings_dir.chmod(0o755)
+        for file, content in changed.items():
+            if file.name == UNIT:
+                change.put(file, content, 0o644)
+            else:
+                change.put(file, content, 0o640, _owner(file, account))
+        with checks.staged(_by_name(wanted), self.settings_dir) as (settings, _):
+            if before is not None and before.name != settings.name:
+                change.remove(self.settings_dir / f"node-{before.name}.key")
+        return settings
+
+    def _prepare_data(
+        self, change: Change, settings: Settings, *, rejoin: bool, force: bool
+    ) -> list[str]:
+        """Creates the backup folder, and plans whether the node rejoins without data. Returns lines for the user."""
+        # Create only the default backup folder. If a custom folder is missing, its disk may not be mounted.
+        if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
+            _provide(Path(BACKUP_DIR))
+        if rejoin:
+            change.put(self._drop_in("rejoin"), _REJOIN, 0o644)
+            return _replace_data(change, settings)[1]
+        if _is_alone(settings) or (force and checks.member_in(settings) is None):
+            change.remove(self._drop_in("rejoin"))
+        return []
 
     def _choose(
         self, files: Mapping[str, bytes], before: Settings | None, *, force: bool
@@ -394,6 +407,19 @@ class Service:
 
     def _drop_in(self, name: str) -> Path:
         return self.units_dir / f"{UNIT}.d" / f"{name}.conf"
+
+
+def _report_kept(kept: list[Path], *, has_effect: bool) -> list[str]:
+    """Returns a line for each file that is kept although it differs. Raises ConfigError if nothing else changes."""
+    if kept and not has_effect:
+        raise ConfigError(f"nothing was installed: {kept[0]} differs; --force replaces it")
+    return [f"kept {file}, which differs; --force replaces it" for file in kept]
+
+
+def _needs_restart(changed: Iterable[Path], *, force: bool) -> bool:
+    """Returns whether the node must restart to use the changed files."""
+    # Without `force`, only `cluster` changes in an existing settings file, and a running node does not use `cluster`.
+    return any(file.name in (SETTINGS, UNIT) and (force or not file.exists()) for file in changed)
 
 
 def _with_present_members(installed: bytes, given: bytes, before: Settings) -> bytes:
