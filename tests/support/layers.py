@@ -143,7 +143,7 @@ PACKAGES = {
         "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "features.flags": allow(
-        f"net.http access audit.entries gateways.rest.keys gateways.rest.ranges gateways.rest.subtrees {GATEWAY}",
+        f"net.http access audit.entries {GATEWAY}",
         "aiohttp msgspec structlog coordinator_common.flags "
         "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
@@ -183,7 +183,7 @@ PACKAGES = {
         "coordinator_common.webhook_keys",
     ),
     "features.dead_services": allow(
-        f"access.changes api.render audit gateways.rest.service_names gateways.rest.services {GATEWAY}",
+        f"access.changes api.render audit {GATEWAY}",
         "msgspec prometheus_client structlog coordinator_client.pb",
     ),
     "features.doctor": allow(f"net.outbound.resolver {GATEWAY}", "coordinator_common.diagnosis"),
@@ -196,7 +196,7 @@ PACKAGES = {
         "msgspec prometheus_client coordinator_common.quota_keys",
     ),
     "features.webhooks": allow(
-        f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest.watch {GATEWAY}",
+        f"metrics net.outbound net.rpc access api.render audit.entries checks {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl "
         "coordinator_common.webhook_keys coordinator_client.pb",
     ),

@@ -9,9 +9,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit.entries import format_time
 from coordinator.catalog.reading.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
-from coordinator.gateways.rest.services import catch_up
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.work.steps import TimeSlicer

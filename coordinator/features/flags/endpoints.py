@@ -32,19 +32,13 @@ from coordinator.features.flags.reader import (
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.shares import Group, condition_met, groups_of
 from coordinator.features.flags.use import key_of_use
-from coordinator.gateways.rest.keys import (
-    Remove,
-    Replace,
-    Written,
-    delete_key,
-    write_key,
-)
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.failures import revision_mismatch
+from coordinator.http_framework.key_writes import Remove, Replace, Written, delete_key, write_key
 from coordinator.http_framework.many_keys import ATTEMPTS_MAX, run_all
+from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local
 from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from coordinator.features.webhooks.definitions import Plan
-from coordinator.gateways.rest.watch import Changes, change_of
+from coordinator.http_framework.changes import RevisionChanges, change_of
 from coordinator.http_framework.values import signature
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Event
@@ -28,7 +28,7 @@ class Body(msgspec.Struct, kw_only=True):
     revision: int
     """Everything up to it is delivered."""
     events: list[msgspec.Raw]
-    """Each is an encoded `Changes`."""
+    """Each is an encoded `RevisionChanges`."""
 
 
 class Request(NamedTuple):
@@ -67,7 +67,7 @@ class Change:
 def encode_event(last: Change, changes: list[msgspec.Raw]) -> msgspec.Raw:
     """Returns an item of `Body.events` with encoded changes of one revision, which end with `last`."""
     author, time = signature(last.batch.stamp)
-    event = Changes(
+    event = RevisionChanges(
         revision=last.batch.revision,
         time=time,
         author=author,

@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit import entries
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import SelectedKeys, describe_keys
 
 PARTS_MAX = 16

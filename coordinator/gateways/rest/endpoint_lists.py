@@ -12,8 +12,9 @@ from coordinator.catalog.encoding import check_prefix_field, check_service_field
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.reading import last_lists
 from coordinator.catalog.reading.endpoints import EndpointFollower, Signal, Wanted
-from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
+from coordinator.gateways.rest.services import audience_of, ports_of
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import catch_up
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,

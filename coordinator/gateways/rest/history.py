@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import Local, ValueLimit, one_key
 from coordinator.http_framework.values import (
     Base64Value,

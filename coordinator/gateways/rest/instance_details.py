@@ -22,8 +22,9 @@ from coordinator.catalog.writing.instance_sessions import metadata_of, session_w
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.last_healthy import impact_of
-from coordinator.gateways.rest.services import Instance, catch_up, check_id, describe
+from coordinator.gateways.rest.services import Instance, check_id, describe
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import catch_up
 from coordinator.http_framework.conditions import ETag
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import signature

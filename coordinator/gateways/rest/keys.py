@@ -2,46 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Annotated
 from urllib.parse import quote
 
-import msgspec
 from aiohttp import web
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import Struct
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid
+from coordinator.errors import invalid
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
-from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
+from coordinator.http_framework.key_writes import (
+    Name,
+    Replace,
+    delete_key,
+    write_key,
+)
 from coordinator.http_framework.long_polls import wait_for_change
-from coordinator.http_framework.many_keys import ATTEMPTS_MAX
 from coordinator.http_framework.selection import AtRevision, Local, Wait, one_key
-from coordinator.http_framework.values import Id, session_of, signature
+from coordinator.http_framework.values import signature
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
-    Compare,
-    DeleteRange,
-    Operator,
     Put,
     Range,
     Selector,
-    Target,
-    Txn,
-    Write,
 )
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.results import (
-    DeleteResult,
     Failure,
-    PutResult,
-    RangeResult,
-    Result,
-    TxnResult,
 )
-
-Name = Annotated[bytes, Meta(description="The key: any bytes, percent-encoded.")]
 
 
 class Read(Struct, kw_only=True):
@@ -51,38 +41,6 @@ class Read(Struct, kw_only=True):
     revision: AtRevision = 0
     wait: Wait = 0
     local: Local = False
-
-
-class Replace(Struct, kw_only=True):
-    """Parameters for writing a key."""
-
-    name: Name
-    session: (
-        Annotated[
-            Id,
-            Meta(
-                description="The session that will own the key, which ends with it; 0: none. "
-                "By default none, but with If-Match the key keeps its session."
-            ),
-        ]
-        | None
-    ) = None
-
-
-class Remove(Struct, kw_only=True):
-    """Parameters for deleting a key."""
-
-    name: Name
-
-
-class Written(Struct, kw_only=True):
-    """The result of a write."""
-
-    revision: int
-    left_session: (
-        Annotated[Id, Meta(description="The key belonged to this session, and no longer does.")]
-        | UnsetType
-    ) = UNSET
 
 
 async def read_key(call: HttpCall, query: Read) -> web.Response:
@@ -153,85 +111,6 @@ def _describe(kv: KeyValue) -> dict[str, str]:
 
 def _may_write(node: UserNode, query: Replace) -> None:
     node.require(Put(one_key(node.limits, query.name), b""))
-
-
-async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Written]:
-    """Writes the value of a key; with If-Match or If-None-Match, only if the key is at such a revision."""
-    key = one_key(call.node.limits, query.name)
-    put = Put(key, body, 0 if query.session is None else session_of(query.session))
-    conditions = Conditions.of(call.request)
-    if conditions:
-        # An edit of what the client has read.
-        put = msgspec.structs.replace(put, keep_session=query.session is None)
-        revision, before = await _write_if(call, key, put, conditions)
-        return _written(revision, created=not before)
-    # The previous value says whether the key is new. It is not for those who may only write.
-    asking = msgspec.structs.replace(put, prev_kv=True)
-    readable = call.node.rights.missing(asking) is None
-    revision, result = await _write(call, asking if readable else put)
-    assert isinstance(result, PutResult)
-    left = 0 if result.prev is None or query.session is not None else result.prev.session
-    return _written(revision, created=readable and result.prev is None, left=left)
-
-
-async def delete_key(call: HttpCall, query: Remove) -> Written:
-    """Deletes a key; with If-Match, only if it is at such a revision."""
-    key = one_key(call.node.limits, query.name)
-    delete = DeleteRange(Selector(key))
-    conditions = Conditions.of(call.request)
-    if conditions:
-        revision, before = await _write_if(call, key, delete, conditions)
-        deleted = before != 0
-    else:
-        revision, result = await _write(call, delete)
-        assert isinstance(result, DeleteResult)
-        deleted = result.deleted > 0
-    if not deleted:
-        raise key_not_found()
-    return Written(revision=revision)
-
-
-def _written(revision: int, *, created: bool, left: int = 0) -> Reply[Written]:
-    headers = {"ETag": f'"{revision}"'}
-    written = Written(revision=revision, left_session=str(signed_id(left)) if left else UNSET)
-    return Reply(written, 201 if created else 200, headers)
-
-
-async def _write(call: HttpCall, op: Put | DeleteRange | Txn) -> tuple[int, Result]:
-    """Returns the revision and the result of a write. Raises RequestError."""
-    outcome = await call.node.propose(Write(op), call.deadline_s())
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
-    return outcome.revision, outcome.result
-
-
-async def _write_if(
-    call: HttpCall, key: bytes, op: Put | DeleteRange, conditions: Conditions
-) -> tuple[int, int]:
-    """Makes a write if the conditions hold. Returns its revision, and that of the key before; 0: it did not exist."""
-    selector = Selector(key)
-    expected = conditions.only_revision
-    if expected is None:
-        await call.read()
-        found = call.node.state.get(key)
-        expected = 0 if found is None else found.mod_revision
-    for _ in range(ATTEMPTS_MAX):
-        if not conditions.allow(expected):
-            raise revision_mismatch(expected)
-        unchanged = Compare(selector, Operator.EQUAL, Target.MOD_REVISION, expected)
-        creates = isinstance(op, Put) and not expected
-        write = msgspec.structs.replace(op, keep_session=False) if creates else op
-        txn = Txn((unchanged,), (write,), (Range(selector, keys_only=True),))
-        revision, result = await _write(call, txn)
-        assert isinstance(result, TxnResult)
-        if result.succeeded:
-            return revision, expected
-        (now,) = result.responses
-        assert isinstance(now, RangeResult)
-        expected = now.kvs[0].mod_revision if now.kvs else 0
-    raise RequestError(
-        Status.ABORTED, "KEY_CHANGED", "others keep changing the key; try again", {"applied": "no"}
-    )
 
 
 _CONDITIONS = ("If-Match", "If-None-Match")

@@ -10,8 +10,8 @@ from coordinator.catalog.encoding import check_service_field, definition_key, st
 from coordinator.catalog.instances import Instance, portable_id
 from coordinator.catalog.writing.writes import ATTEMPTS_MAX, changed_meanwhile
 from coordinator.errors import RequestError, outdated
-from coordinator.gateways.rest.services import catch_up
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import catch_up
 from coordinator.http_framework.conditions import Conditions, etag_of
 from coordinator.http_framework.many_keys import nothing_new
 from coordinator.state.commands import Compare, Selector, unchanged

@@ -11,9 +11,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.catalog import instances
 from coordinator.gateways.rest import lock_queues
 from coordinator.gateways.rest.lock_queues import Place, Queue
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Search, finds
 from coordinator.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.node.interface import Node

@@ -17,12 +17,12 @@ from coordinator.catalog.writing import machines
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.overview import Partial, position_in
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
-from coordinator.gateways.rest.services import AttentionFirst, Instance, catch_up, describe
+from coordinator.gateways.rest.services import AttentionFirst, Instance, describe
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access

@@ -15,11 +15,11 @@ from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines
 from coordinator.errors import invalid
 from coordinator.gateways.rest.instance_details import interface_of
-from coordinator.gateways.rest.ranges import HasNext, Next
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
-from coordinator.gateways.rest.services import VALUES_SHOWN, catch_up, count_some
+from coordinator.gateways.rest.services import VALUES_SHOWN, count_some
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Next
 from coordinator.http_framework.selection import Search, finds
 from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer

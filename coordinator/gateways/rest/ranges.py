@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
 from collections.abc import Iterator
 from heapq import merge
 from typing import Annotated
@@ -13,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.errors import invalid
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import AtRevision, Local, Prefix, ValueLimit
 from coordinator.http_framework.values import Entry, entry, text_of
 from coordinator.node.interface import Node
@@ -22,13 +21,6 @@ from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
 
 SEPARATOR = b"/"
-
-Limit = Annotated[int, Meta(ge=1, le=1000, description="Return at most this many.")]
-Next = Annotated[
-    str | None,
-    Meta(description="For the next page: `next` of the previous one; all else the same."),
-]
-HasNext = Annotated[str, Meta(description="For the next page. Missing: this is the last one.")]
 
 
 class RangeQuery(Struct, kw_only=True):
@@ -80,24 +72,6 @@ class Children(Struct, kw_only=True):
     revision: int
     children: list[Child]
     next: HasNext | UnsetType = UNSET
-
-
-def position_of(token: str | None) -> bytes:
-    """Returns the key that `next` stands for; empty: the beginning. Raises RequestError."""
-    if token is None:
-        return b""
-    try:
-        found = base64.b64decode(token + "=" * (-len(token) % 4), b"-_", validate=True)
-    except (binascii.Error, ValueError):
-        found = b""
-    if not found:
-        raise invalid("next", "is not one that an earlier page came with")
-    return found
-
-
-def token_of(position: bytes) -> str:
-    """Returns the text that stands for a key; it needs no encoding in a URL."""
-    return base64.urlsafe_b64encode(position).decode().rstrip("=")
 
 
 async def read_range(call: HttpCall, query: RangeQuery) -> Entries:

@@ -22,13 +22,13 @@ from coordinator.catalog.encoding import (
 from coordinator.catalog.reading import listing, past
 from coordinator.catalog.reading.audience import BALANCERS, Audience
 from coordinator.gateways.consul.services.records import own_of
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local, Search, Wait, finds
 from coordinator.http_framework.values import Id, signature
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
@@ -93,12 +93,6 @@ async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
         display_names=await display_names(call, names),
         next=_next(page.next),
     )
-
-
-async def catch_up(call: HttpCall, *, local: bool = False) -> None:
-    """Like `HttpCall.read`, for the catalog."""
-    await call.read(local=local)
-    await listing.catch_up(call.node, call.caller.catalog, call.deadline_s(), local=True)
 
 
 def _page_token(next: str | None) -> str:

@@ -10,11 +10,11 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, display_names
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of
 from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import Local, Search, finds
 from coordinator.http_framework.values import Entry, Id, entry, session_of, shown
 from coordinator.node.health.freshness import StaleWaitDeadline

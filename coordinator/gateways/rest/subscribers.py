@@ -15,8 +15,8 @@ from coordinator.access.user_subscribers import (
     ServiceSubscribers,
     UserSubscribers,
 )
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, display_names
 from coordinator.http_framework.endpoints import Endpoint
 
 

@@ -15,11 +15,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.explain import explain
 from coordinator.audit.entries import format_time
 from coordinator.gateways.rest.grants import ACCESS, ACCESS_NAMES, AccessName, Grant, grants_of
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
-from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import DisplayNames, display_names
 from coordinator.http_framework.conditions import ETag, etag_of
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import (
     Key,
     Prefix,

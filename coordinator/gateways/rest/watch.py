@@ -7,12 +7,13 @@ from typing import Annotated
 
 import msgspec
 from aiohttp import web
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct
 
 from coordinator.catalog.reading.subscribers import followed
 from coordinator.errors import invalid
 from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.changes import Delete, Put, RevisionChanges, change_of
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.long_polls import wait_for_change
 from coordinator.http_framework.selection import (
@@ -34,13 +35,8 @@ from coordinator.http_framework.server_sent_events import (
 )
 from coordinator.http_framework.values import (
     SIZE_OVERHEAD_BYTES,
-    Base64Key,
-    Entry,
     Revision,
-    TextKey,
-    entry,
     signature,
-    text_of,
 )
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch
@@ -57,28 +53,10 @@ POLL_SIZE_BYTES = 1024 * 1024
 """About how much a long poll returns."""
 
 
-class Put(Entry, kw_only=True, tag_field="type", tag="put"):
-    """A key was written."""
-
-
-class Delete(Struct, kw_only=True, tag_field="type", tag="delete"):
-    """A key was deleted."""
-
-    key: TextKey | UnsetType = UNSET
-    key_base64: Base64Key | UnsetType = UNSET
-    cause: Annotated[str, Meta(description="Such as `deleted` or `session_expired`.")]
-
-
-class Changes(Struct, kw_only=True):
-    """All selected changes of one revision."""
-
-    revision: int
-    time: str | UnsetType = UNSET
-    author: Annotated[str, Meta(description="The user who made them.")] | UnsetType = UNSET
-    partial: (
-        Annotated[bool, Meta(description="The next event continues this revision.")] | UnsetType
-    ) = UNSET
-    changes: list[Put | Delete]
+# This subclass keeps the schema's name in the OpenAPI description stable. That name contains the path of this module,
+# because another schema is called `Changes`, too.
+class Changes(RevisionChanges, kw_only=True):
+    """All changes of the watched keys in one revision."""
 
 
 class Poll(Struct, kw_only=True):
@@ -234,15 +212,6 @@ def _size(event: Event, value_limit: int | None) -> int:
     if value_limit is not None:
         value_size = min(value_size, value_limit)
     return len(event.key) + value_size + SIZE_OVERHEAD_BYTES
-
-
-def change_of(event: Event, value_limit: int | None = None) -> Put | Delete:
-    """Returns the document for a change. `value_limit`: longer values are cut."""
-    if event.kv is not None:
-        return entry(event.kv, value_size_max=value_limit, kind=Put)
-    found = Delete(cause=event.cause.name.lower())
-    found.key, found.key_base64 = text_of(event.key)
-    return found
 
 
 ENDPOINTS = (

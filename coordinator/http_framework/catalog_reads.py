@@ -1,4 +1,4 @@
-"""Builds the reply field `display_names`, which gives the human-readable names of the services in a reply."""
+"""Helpers for endpoints that read the service catalog."""
 
 from __future__ import annotations
 
@@ -21,3 +21,9 @@ DisplayNames = Annotated[
 async def display_names(call: HttpCall, services: Iterable[str]) -> dict[str, str] | UnsetType:
     """Returns the field for some portable names. A reply has it only if it is not empty."""
     return await listing.display_names(call.caller.catalog, call.node.user, services) or UNSET
+
+
+async def catch_up(call: HttpCall, *, local: bool = False) -> None:
+    """Like `HttpCall.read`, for the catalog."""
+    await call.read(local=local)
+    await listing.catch_up(call.node, call.caller.catalog, call.deadline_s(), local=True)

@@ -1,0 +1,49 @@
+"""The JSON form of changes of keys, which watches and webhooks send."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from coordinator.http_framework.values import (
+    Base64Key,
+    Entry,
+    TextKey,
+    entry,
+    text_of,
+)
+from coordinator.state.model import Event
+
+
+class Put(Entry, kw_only=True, tag_field="type", tag="put"):
+    """A key was written."""
+
+
+class Delete(Struct, kw_only=True, tag_field="type", tag="delete"):
+    """A key was deleted."""
+
+    key: TextKey | UnsetType = UNSET
+    key_base64: Base64Key | UnsetType = UNSET
+    cause: Annotated[str, Meta(description="Such as `deleted` or `session_expired`.")]
+
+
+class RevisionChanges(Struct, kw_only=True):
+    """All selected changes of one revision."""
+
+    revision: int
+    time: str | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made them.")] | UnsetType = UNSET
+    partial: (
+        Annotated[bool, Meta(description="The next event continues this revision.")] | UnsetType
+    ) = UNSET
+    changes: list[Put | Delete]
+
+
+def change_of(event: Event, value_limit: int | None = None) -> Put | Delete:
+    """Returns the document for a change. `value_limit`: longer values are cut."""
+    if event.kv is not None:
+        return entry(event.kv, value_size_max=value_limit, kind=Put)
+    found = Delete(cause=event.cause.name.lower())
+    found.key, found.key_base64 = text_of(event.key)
+    return found
