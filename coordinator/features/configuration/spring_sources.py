@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
+from typing import NamedTuple
 
 from coordinator_common.configuration.keys import DEFAULT_LABEL, DEFAULT_PROFILE, Place
 from coordinator_common.configuration.merged import Merged
@@ -51,6 +52,18 @@ class PropertySource:
         self.properties[name], self.origins[name] = value, source.title
 
 
+class _Property(NamedTuple):
+    """A property, with the part of a document that defines it."""
+
+    name: str
+    value: Leaf
+    source: Source
+
+
+_ByOwner = dict[Place, list[_Property]]
+"""Properties, grouped by the `_owner` of their documents."""
+
+
 def property_sources(
     documents: Documents, requested: Sequence[str], *, for_spring: bool, with_label: bool
 ) -> Iterator[PropertySource]:
@@ -66,41 +79,64 @@ def property_sources(
     sources = documents.sources(profiles, "" if for_spring else NO_PLATFORM)
     conditional = {"": _conditional_values(sources)}
     if for_spring:
-        named = {part.directives.on_platform for each in places for part in documents.parts(each)}
-        for platform in PLATFORMS:
-            if platform in named:
-                on_platform = documents.sources(profiles, platform)
-                conditional[platform] = _conditional_values(on_platform, platform)
-            elif platform == ALWAYS_LISTED:
-                conditional[platform] = {}
-    general: dict[Place, list[Source]] = {}
-    for source in sources:
-        if not source.directives.conditional:
-            if for_spring and not first_answer:
-                source = _without_choice_of_profiles(source)
-            general.setdefault(source.place, []).append(source)
+        conditional |= _platform_values(documents, profiles, places)
+    general = _unconditional_parts(sources, may_choose_profiles=first_answer or not for_spring)
 
     def title(place: Place) -> str:
         return (place if with_label else replace(place, label=DEFAULT_LABEL)).title
 
     for owner, group in groupby(places, _owner):
         for platform, values in reversed(conditional.items()):
-            whom = DEFAULT_PROFILE if first_answer else "profiles"
-            found = PropertySource(
-                f"{title(owner)} (parts for {whom}{platform and ' on '}{platform})"
+            yield _conditional_source(
+                title(owner), values.get(owner, ()), platform, first_answer=first_answer
             )
-            for name, value, source in values.get(owner, ()):
-                found.add(name, value, source)
-                if platform:
-                    found.add(ON_PLATFORM, platform, source)
-                if first_answer and source.directives.on_profile is not None:
-                    found.add(ON_PROFILE, DEFAULT_PROFILE, source)
-            yield found
         joined = [_joined(title(place), general.get(place, [])) for place in group]
         yield from joined
         if for_spring:
             parts = [part for place in general if _owner(place) == owner for part in general[place]]
             yield _numbered_keys(f"{title(owner)} (numbered keys)", parts, joined)
+
+
+def _platform_values(
+    documents: Documents, profiles: Sequence[str], places: Sequence[Place]
+) -> dict[str, _ByOwner]:
+    """Returns the platforms that an answer lists, each with the properties that apply only on that platform."""
+    named = {part.directives.on_platform for each in places for part in documents.parts(each)}
+    found: dict[str, _ByOwner] = {}
+    for platform in PLATFORMS:
+        if platform in named:
+            found[platform] = _conditional_values(documents.sources(profiles, platform), platform)
+        elif platform == ALWAYS_LISTED:
+            found[platform] = {}
+    return found
+
+
+def _unconditional_parts(
+    sources: Sequence[Source], *, may_choose_profiles: bool
+) -> dict[Place, list[Source]]:
+    """Returns the parts that have no activation condition, grouped by document."""
+    found: dict[Place, list[Source]] = {}
+    for source in sources:
+        if not source.directives.conditional:
+            part = source if may_choose_profiles else _without_choice_of_profiles(source)
+            found.setdefault(source.place, []).append(part)
+    return found
+
+
+def _conditional_source(
+    title: str, properties: Sequence[_Property], platform: str, *, first_answer: bool
+) -> PropertySource:
+    """Returns a source with properties of conditional parts, and with the conditions that the program must check."""
+    whom = DEFAULT_PROFILE if first_answer else "profiles"
+    where = f" on {platform}" if platform else ""
+    found = PropertySource(f"{title} (parts for {whom}{where})")
+    for each in properties:
+        found.add(each.name, each.value, each.source)
+        if platform:
+            found.add(ON_PLATFORM, platform, each.source)
+        if first_answer and each.source.directives.on_profile is not None:
+            found.add(ON_PROFILE, DEFAULT_PROFILE, each.source)
+    return found
 
 
 def _owner(place: Place) -> Place:
@@ -114,19 +150,17 @@ def _without_choice_of_profiles(source: Source) -> Source:
     return replace(source, properties=kept)
 
 
-def _conditional_values(
-    sources: Sequence[Source], platform: str = ""
-) -> dict[Place, list[tuple[str, Leaf, Source]]]:
+def _conditional_values(sources: Sequence[Source], platform: str = "") -> _ByOwner:
     """Returns by owner the properties that no other source hides, of parts with any condition or with this platform."""
     owners = {
         rank: _owner(source.place)
         for rank, source in enumerate(sources)
         if (source.directives.on_platform if platform else source.directives.conditional)
     }
-    found: dict[Place, list[tuple[str, Leaf, Source]]] = {}
+    found: _ByOwner = {}
     for entry in Merged(sources).winners.values() if owners else ():
         if entry.rank in owners and not is_condition(entry.name):
-            value = entry.name, entry.value, sources[entry.rank]
+            value = _Property(entry.name, entry.value, sources[entry.rank])
             found.setdefault(owners[entry.rank], []).append(value)
     return found
 
