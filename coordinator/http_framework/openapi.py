@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import inspect
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -138,9 +139,13 @@ def _simplified(field: Document) -> Document:
     for one in field.pop("anyOf", ()):
         if one != {"type": "null"}:
             field |= one
-    if field.pop("contentEncoding", None) and "minLength" in field:
-        # That in the schema is the length in base64.
-        field["minLength"] = 1
+    if field.pop("contentEncoding", None):
+        # msgspec gives the default and the lengths of bytes for their base64 form, which parameters don't use.
+        if "default" in field:
+            field["default"] = base64.b64decode(field["default"]).decode()
+        if field.get("minLength"):
+            field["minLength"] = 1
+        field.pop("maxLength", None)
     return field
 
 

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
+from msgspec import Meta, Struct
 
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.openapi import describe
 from tests.unit.gateways.rest.conftest import Rest
 
 
@@ -49,6 +53,28 @@ async def test_what_is_described(rest: Rest) -> None:
     assert first["schema"] == {"type": "integer", "minimum": 0, "maximum": (1 << 63) - 1}
     text = document["paths"]["/api/v1/search"]["get"]["parameters"][0]
     assert text["required"] and text["schema"] == {"type": "string", "minLength": 1}
+
+
+class BytesQuery(Struct):
+    plain: bytes = b"/"
+    optional: bytes | None = "/ü".encode()
+    bounded: Annotated[bytes, Meta(min_length=2, max_length=10)] = b"ab"
+    text: str = "Lw=="
+
+
+async def test_parameters_of_bytes_are_described_without_base64(rest: Rest) -> None:
+    async def read(call: HttpCall, query: BytesQuery) -> dict[str, Any]:
+        return {}
+
+    (operation,) = operations(describe([Endpoint("GET", "/bytes", read)]))
+    assert {each["name"]: each["schema"] for each in operation["parameters"]} == {
+        "plain": {"type": "string", "default": "/"},
+        "optional": {"type": "string", "default": "/ü"},
+        "bounded": {"type": "string", "default": "ab", "minLength": 1},
+        "text": {"type": "string", "default": "Lw=="},
+    }
+    children = (await rest.get("/openapi.json")).json["paths"]["/api/v1/children"]["get"]
+    assert children["parameters"][0]["schema"]["default"] == "/"
 
 
 def operations(document: Any) -> list[Any]:
