@@ -19,7 +19,7 @@ def allows_stale(request: web.Request) -> bool:
 
 
 class HttpCall:
-    """One request."""
+    """One HTTP request, with its caller and the parts of the node that a handler needs."""
 
     def __init__(
         self, request: web.Request, site: Site, caller: Caller, logins: Logins, workers: Workers
@@ -27,7 +27,7 @@ class HttpCall:
         self.request = request
         self.caller = caller
         self.node = caller.node
-        """The node as the user may use it."""
+        """The node, limited to the caller's rights."""
         self.logins = logins
         self.workers = workers
         self._site = site
@@ -40,7 +40,7 @@ class HttpCall:
         return self.caller.peer
 
     def deadline_s(self) -> float:
-        """Returns the time of the event loop at which the work must be done."""
+        """Returns the deadline for an operation that starts now, on the event loop's clock."""
         return self.node.timing.deadline()
 
     def waiting(
@@ -50,9 +50,11 @@ class HttpCall:
         return self._site.waiting(self.caller, for_state=for_state, stale_wait=stale_wait)
 
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
-        """Returns when the state can be read, linearizably unless `local` or `STALE`. Raises RequestError.
+        """Waits until a read of the state is linearizable. Raises RequestError.
 
-        `only_reads`: the request changes nothing, despite its method. No change is based on a stale state.
+        With `local`, the node does not ask other members. A stale node also serves its own state if the client allows
+        that with the header `STALE`, but only for a request that changes nothing. Set `only_reads` if the request
+        changes nothing although its method is, for example, POST.
         """
         only_reads = only_reads or self.request.method in SAFE_METHODS
         if not local and only_reads and allows_stale(self.request):

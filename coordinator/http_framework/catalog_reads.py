@@ -13,17 +13,18 @@ from coordinator.http_framework.calls import HttpCall
 DisplayNames = Annotated[
     dict[str, str],
     Meta(
-        description="The names with which services were registered, by their portable names, where the two differ."
+        description="Maps each service's portable name (the form that is used in keys) to the name with which the "
+        "service was registered. Services whose two names are equal are left out."
     ),
 ]
 
 
 async def display_names(call: HttpCall, services: Iterable[str]) -> dict[str, str] | UnsetType:
-    """Returns the field for some portable names. A reply has it only if it is not empty."""
+    """Returns the reply field `display_names` for these portable service names, or UNSET if it would be empty."""
     return await listing.display_names(call.caller.catalog, call.node.user, services) or UNSET
 
 
 async def catch_up(call: HttpCall, *, local: bool = False) -> None:
-    """Like `HttpCall.read`, for the catalog."""
+    """Waits as `HttpCall.read` does, and then until the catalog has caught up with the state."""
     await call.read(local=local)
     await listing.catch_up(call.node, call.caller.catalog, call.deadline_s(), local=True)

@@ -25,7 +25,9 @@ class Delete(Struct, kw_only=True, tag_field="type", tag="delete"):
 
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
-    cause: Annotated[str, Meta(description="Such as `deleted` or `session_expired`.")]
+    cause: Annotated[
+        str, Meta(description="Why the key was deleted, such as `deleted` or `session_expired`.")
+    ]
 
 
 class RevisionChanges(Struct, kw_only=True):
@@ -33,15 +35,18 @@ class RevisionChanges(Struct, kw_only=True):
 
     revision: int
     time: str | UnsetType = UNSET
-    author: Annotated[str, Meta(description="The user who made them.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made the changes.")] | UnsetType = UNSET
     partial: (
-        Annotated[bool, Meta(description="The next event continues this revision.")] | UnsetType
+        Annotated[
+            bool, Meta(description="True if the next event has more changes of the same revision.")
+        ]
+        | UnsetType
     ) = UNSET
     changes: list[Put | Delete]
 
 
 def change_of(event: Event, value_limit: int | None = None) -> Put | Delete:
-    """Returns the document for a change. `value_limit`: longer values are cut."""
+    """Returns the JSON document for a change. A value longer than `value_limit` bytes is truncated."""
     if event.kv is not None:
         return entry(event.kv, value_size_max=value_limit, kind=Put)
     found = Delete(cause=event.cause.name.lower())

@@ -19,13 +19,17 @@ from coordinator.state.model import KeyValue
 
 IF_MATCH = ("If-Match",)
 ETag = Annotated[
-    str, msgspec.Meta(description="Send it in `If-Match` to change only what this reply shows.")
+    str,
+    msgspec.Meta(
+        description="The entity tag of this data. Send it in `If-Match` to make a change fail if the data has "
+        "changed since this reply."
+    ),
 ]
 
 _TAG = re.compile(
     r'[ \t,]*(?:(W/)?"([!\x23-\x7e\x80-\U0010ffff]*)"|([0-9]+))[ \t]*(?=,|$)', re.ASCII
 )
-"""A tag in a list. Revisions without quotes are accepted, as quotes within quotes are difficult in a shell."""
+"""Matches one entity tag in a list. A revision needs no quotes, because nested quotes are awkward in a shell."""
 
 
 def etag_of(*facts: object) -> str:
@@ -34,7 +38,10 @@ def etag_of(*facts: object) -> str:
 
 
 def etag_of_keys(kvs: Sequence[KeyValue]) -> str:
-    """Returns the entity tag of some keys. A write raises their newest revision, and a deletion lowers their number."""
+    """Returns the entity tag of a set of keys, which consists of their newest revision and their number.
+
+    A write changes the tag by raising the revision, and a deletion changes it by lowering the number.
+    """
     return f"{max((kv.mod_revision for kv in kvs), default=0)}-{len(kvs)}"
 
 
@@ -45,10 +52,10 @@ class Tags:
     strong: frozenset[str]
     weak: frozenset[str]
     every: bool = False
-    """`*`: whatever exists."""
+    """Whether the header is `*`, which matches any resource that exists."""
 
     def match(self, revision: int | str, *, weakly: bool) -> bool:
-        """Returns whether a key at this revision matches; 0: it does not exist, which a client may expect, too."""
+        """Returns whether a key's revision matches. A missing key has revision 0, which a client may also name."""
         if self.every:
             return revision != 0
         tag = str(revision)
@@ -56,7 +63,7 @@ class Tags:
 
 
 def parse_tags(name: str, lines: Sequence[str]) -> Tags | None:
-    """Returns the tags in the lines of a header; None: there is no such header. Raises RequestError."""
+    """Returns the tags in the lines of a header, or None if the header is missing. Raises RequestError."""
     if not lines:
         return None
     text = ",".join(lines)
@@ -80,7 +87,7 @@ class Conditions:
 
     @staticmethod
     def of(request: web.Request) -> Conditions:
-        """Returns those in the headers of a request. Raises RequestError."""
+        """Returns the conditions in the headers of a request. Raises RequestError."""
         headers = request.headers
         return Conditions(
             parse_tags("If-Match", headers.getall("If-Match", ())),
@@ -92,7 +99,10 @@ class Conditions:
 
     @property
     def only_revision(self) -> int | None:
-        """The one revision that a write can expect; 0: the key must not exist. None: there is no such revision."""
+        """The only revision at which the conditions allow a write, or None if they don't name exactly one.
+
+        0 means that the key must not exist.
+        """
         match, none_match = self.match, self.none_match
         if match is None:
             return 0 if none_match is not None and none_match.every else None
@@ -102,7 +112,7 @@ class Conditions:
         return int(tag) if tag.isascii() and tag.isdigit() and len(tag) < 19 else None
 
     def matches(self, revision: int) -> bool:
-        """Returns whether `If-Match` holds; 0: the key does not exist."""
+        """Returns whether `If-Match` holds for a key's revision, which is 0 if the key does not exist."""
         return self.match is None or self.match.match(revision, weakly=False)
 
     def require(self, etag: int | str) -> None:
@@ -115,12 +125,12 @@ class Conditions:
         return self.none_match is not None and self.none_match.match(revision, weakly=True)
 
     def known_within(self, first: int, last: int) -> bool:
-        """Like `known`, for a value that was the same at all these revisions."""
+        """Like `known`, for a value that was the same at all revisions from `first` to `last`."""
         tags = self.none_match
         named = () if tags is None else (*tags.strong, *tags.weak)
         numbers = (int(tag) for tag in named if tag.isascii() and tag.isdigit() and len(tag) < 19)
         return self.known(first) or any(first <= number <= last for number in numbers)
 
     def allow(self, revision: int) -> bool:
-        """Returns whether a write may replace what is at this revision."""
+        """Returns whether both headers allow a write to a key that is at this revision."""
         return self.matches(revision) and not self.known(revision)

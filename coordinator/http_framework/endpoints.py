@@ -27,7 +27,7 @@ from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files.json_text import as_utf8
 
 VALUES_MAX = 250_000
-"""In the JSON of a request; above those of the largest flag."""
+"""The maximum number of JSON values in a request body. The largest valid feature flag has fewer values."""
 PREFIX = "/api/v1"
 
 DocumentT = TypeVar("DocumentT")
@@ -37,7 +37,7 @@ Handler = Callable[..., Awaitable[Any]]
 _VARIABLE = re.compile(r"\{(/?)(\w+)\}")
 _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _WORDS = {"int": "a whole number", "bool": "true or false", "str": "text"}
-"""How errors name types."""
+"""The words that replace the names of types in error messages."""
 _POSITION = re.compile(r"\(byte (\d+)\)$")
 _FAULT = re.compile(r"(.*?)(?: - at `\$\.?(.*)`)?", re.DOTALL)
 
@@ -53,32 +53,38 @@ class Reply(Generic[DocumentT]):
 
 @dataclass(frozen=True)
 class Endpoint:
-    """One method of one path."""
+    """An HTTP method and a path, with the handler that serves them."""
 
     method: str
     path: str
-    """Below `PREFIX`. `{name}` stands for one segment, `{/name}` for the rest of the path, with its first slash."""
+    """The path below `PREFIX`.
+
+    `{name}` matches one segment. `{/name}` matches the rest of the path, including the leading slash.
+    """
     handler: Handler
-    """Returns a struct for a JSON document, a `Reply` with one, or a response. Its docstring describes the endpoint."""
+    """The function that serves the requests. Its docstring is the endpoint's description in the API reference.
+
+    The function returns a struct that is sent as JSON, a `Reply` with such a struct, or an aiohttp response.
+    """
     public: bool = False
     """Whether the endpoint needs no login. It then ignores the credentials of a request, even invalid ones."""
     about_node: bool = False
-    """Whether it describes the node and not the state, so that a node that is behind serves it, too."""
+    """Whether the endpoint describes the node itself. A node that is behind the cluster still serves such endpoints."""
     authorise: Callable[[UserNode, Any], object] | None = None
-    """Gets the query before the body is read. Raises RequestError if the user lacks a right that the path needs."""
+    """A check that is called with the query before the body is read. It raises RequestError if a right is missing."""
     media_types: tuple[str, ...] = ("application/octet-stream",)
-    """Those of a response, or of a body, that is no JSON document."""
+    """The media types of a response or a request body that is not a JSON document."""
     headers: tuple[str, ...] = ()
-    """Those of the request that matter here."""
+    """The request headers that the endpoint's description lists."""
     statuses: tuple[int, ...] = (200,)
-    """Those that come with its own documents."""
+    """The status codes of the endpoint's own replies, as opposed to the general error reply."""
     pattern: re.Pattern[str] = field(init=False)
     """Matches the path as it was sent, below `PREFIX`."""
     query: type[msgspec.Struct] | None = field(init=False)
     body: Any = field(init=False)
-    """The type of the document; `bytes` for content of any kind; None: there is no body."""
+    """The type of the JSON request body. It is `bytes` for a raw body, and None if the endpoint takes no body."""
     replies: tuple[Any, ...] = field(init=False)
-    """The types of the documents that it returns; `StreamResponse` for other content."""
+    """The types of the JSON documents that the handler returns. `StreamResponse` stands for other content."""
 
     def __post_init__(self) -> None:
         hints = get_type_hints(self.handler, include_extras=True)
@@ -124,12 +130,12 @@ def read_query(kind: type[msgspec.Struct], path: dict[str, str], text: str) -> A
         else:
             fields[name] = _text(name, content)
             if content == b"null" and inspect.StrType not in parameters[name]:
-                # It would be read as if it was not given.
+                # Refuse `null`, because msgspec would treat the parameter as missing.
                 raise invalid(name, "is null; leave it out instead")
     try:
         return msgspec.convert(fields, kind, strict=False)
     except msgspec.ValidationError as error:
-        # The type that it got is always the same.
+        # Every parameter arrives as a string, so the received type is useless in the message.
         raise _explain(str(error).replace(", got `str`", "")) from None
 
 
@@ -150,7 +156,7 @@ def _types_in(found: inspect.Type) -> Iterator[type[inspect.Type]]:
 
 
 def described(kind: type[msgspec.Struct]) -> inspect.StructType:
-    """Returns the description of a struct."""
+    """Returns msgspec's type information for a struct."""
     found = inspect.type_info(kind)
     assert isinstance(found, inspect.StructType)
     return found
@@ -173,7 +179,7 @@ def _text(name: str, content: bytes) -> str:
 
 
 def read_document(kind: Any, content: bytes) -> Any:
-    """Returns a JSON document as this type. Raises RequestError."""
+    """Parses a JSON document as the type `kind`. Raises RequestError."""
     try:
         content = as_utf8(content)
         if has_more_values(content, VALUES_MAX):
@@ -181,7 +187,7 @@ def read_document(kind: Any, content: bytes) -> Any:
         try:
             return msgspec.json.decode(content, type=kind)
         except UnicodeDecodeError:
-            # This error names the line.
+            # Try again with `decode`, whose error names the line of the invalid bytes.
             return msgspec.json.decode(decode(content), type=kind)
     except msgspec.ValidationError as error:
         raise _explain(str(error)) from None
@@ -194,7 +200,7 @@ def read_document(kind: Any, content: bytes) -> Any:
 
 
 def _with_line(fault: str, content: bytes) -> str:
-    """Returns a syntax error with its line, if there are several."""
+    """Adds the line number to the message of a syntax error, unless the error is on the first line."""
     found = _POSITION.search(fault)
     before = content[: int(found[1])] if found else content.rstrip()
     breaks = before.count(b"\n") + before.count(b"\r") - before.count(b"\r\n")
@@ -202,7 +208,7 @@ def _with_line(fault: str, content: bytes) -> str:
 
 
 def _explain(fault: str) -> RequestError:
-    """Returns the error for a document that does not fit its type, naming the place."""
+    """Returns the error for a document that does not fit its type, with the path of the invalid field."""
     for type, words in _WORDS.items():
         fault = fault.replace(f"`{type}`", words)
     found = _FAULT.fullmatch(fault)

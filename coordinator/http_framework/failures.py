@@ -28,18 +28,26 @@ _STATUS_OF_REASON = {
     "METHOD_NOT_ALLOWED": 405,
     "TOO_SLOW": 408,
 }
-"""HTTP statuses that say more than that of the gRPC status."""
+"""The HTTP statuses of error reasons for which the usual translation of the gRPC status is too vague."""
 
 
 class Problem(msgspec.Struct, kw_only=True):
-    """Why a request failed."""
+    """The reply to a request that failed."""
 
-    error: Annotated[str, Meta(description="For people.")]
-    code: Annotated[str, Meta(description="The status as in gRPC, such as NOT_FOUND.")]
-    reason: Annotated[str, Meta(description="For programs, more exact than the code.")]
+    error: Annotated[str, Meta(description="A human-readable error message.")]
+    code: Annotated[str, Meta(description="The name of the gRPC status code, such as `NOT_FOUND`.")]
+    reason: Annotated[
+        str,
+        Meta(
+            description="A machine-readable reason for the error, which is more specific than `code`."
+        ),
+    ]
     details: Annotated[
         dict[str, str],
-        Meta(description="Depends on the reason. `applied`: whether a write took effect."),
+        Meta(
+            description="Further facts about the error, which depend on `reason`. The entry `applied` says "
+            "whether a write took effect."
+        ),
     ] = {}
 
 
@@ -63,7 +71,8 @@ def failure(error: RequestError, request: web.Request) -> web.Response:
     if error.status is Status.UNAUTHENTICATED:
         response.headers["WWW-Authenticate"] = 'Bearer realm="coordinator"'
         if PAGE_TOKEN not in request.headers and "Origin" not in request.headers:
-            # A browser asks for the password itself, which pages with a login of their own don't want.
+            # This header makes a browser show its password dialog, so it is not sent to web pages, which have their own
+            # login forms.
             response.headers.add("WWW-Authenticate", 'Basic realm="coordinator", charset="UTF-8"')
     if error.reason == REVISION_MISMATCH and (revision := error.details["revision"]) != "0":
         response.headers["ETag"] = f'"{revision}"'
@@ -71,7 +80,7 @@ def failure(error: RequestError, request: web.Request) -> web.Response:
 
 
 def revision_mismatch(revision: int) -> RequestError:
-    """Returns the error for a key whose revision the client excluded; 0: the key does not exist."""
+    """Returns the error for a failed `If-Match` or `If-None-Match`. `revision` is 0 if the key does not exist."""
     found = f"the key is at revision {revision}" if revision else "the key does not exist"
     return RequestError(
         Status.FAILED_PRECONDITION,

@@ -29,13 +29,13 @@ def _api_key(request: web.Request) -> str:
 
 
 def _reads_locally(endpoint: Endpoint, request: web.Request) -> bool:
-    """Returns whether a request asks for the node's own state, of an endpoint that offers that."""
+    """Returns whether a request sets the parameter `local`, and its endpoint supports that parameter."""
     offered = endpoint.query is not None and "local" in endpoint.query.__struct_fields__
     return offered and request.query.get("local", "0").lower() not in ("0", "false")
 
 
 def _nobody() -> str:
-    """The user of public endpoints, whatever credentials the client sends."""
+    """Returns the anonymous user, which public endpoints use whatever credentials the client sends."""
     return ""
 
 
@@ -54,12 +54,13 @@ class JsonApi:
 
     def __init__(self, host: Host) -> None:
         self.site = host.http(failure, token_of=_api_key, asks_for_stale=allows_stale)
-        """Its errors are those of this API."""
+        """The HTTP site that serves this API. Every route on the site reports errors in this API's format."""
         self._logins = host.logins
         self._workers = host.workers
         self._offered: list[Endpoint] = []
         self.add(())
-        # Paths are matched here, as aiohttp decodes them first: then `%2F` and `/` would be the same in names.
+        # Match paths in `_find`, because aiohttp's router decodes them first, and so can't tell `%2F` in a name from
+        # `/`.
         self.site.open_route("*", PREFIX + r"{path:(?:/[\s\S]*)?}", self._answer)
 
     def add(self, endpoints: Iterable[Endpoint]) -> None:
@@ -68,7 +69,7 @@ class JsonApi:
         self._endpoints = (*self._offered, Description(self._offered).endpoint)
 
     def call(self, request: web.Request, caller: Caller) -> HttpCall:
-        """Returns a request as endpoints get it."""
+        """Wraps a request in the object that the handlers of endpoints receive."""
         return HttpCall(request, self.site, caller, self._logins, self._workers)
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:

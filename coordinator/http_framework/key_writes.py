@@ -37,7 +37,7 @@ from coordinator.state.results import (
     TxnResult,
 )
 
-Name = Annotated[bytes, Meta(description="The key: any bytes, percent-encoded.")]
+Name = Annotated[bytes, Meta(description="The key, percent-encoded. It may contain any bytes.")]
 
 
 class Replace(Struct, kw_only=True):
@@ -48,8 +48,9 @@ class Replace(Struct, kw_only=True):
         Annotated[
             Id,
             Meta(
-                description="The session that will own the key, which ends with it; 0: none. "
-                "By default none, but with If-Match the key keeps its session."
+                description="The session that will own the key; the key is deleted when that session ends. 0 means "
+                "no session. By default, a conditional write keeps the key's session, and any other write removes "
+                "the key from its session."
             ),
         ]
         | None
@@ -67,22 +68,30 @@ class Written(Struct, kw_only=True):
 
     revision: int
     left_session: (
-        Annotated[Id, Meta(description="The key belonged to this session, and no longer does.")]
+        Annotated[
+            Id,
+            Meta(
+                description="The key's former session, if this write removed the key from that session."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
 
 async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Written]:
-    """Writes the value of a key; with If-Match or If-None-Match, only if the key is at such a revision."""
+    """Writes the request body as the value of a key.
+
+    With `If-Match` or `If-None-Match`, the write succeeds only if the key's revision meets that condition.
+    """
     key = one_key(call.node.limits, query.name)
     put = Put(key, body, 0 if query.session is None else session_of(query.session))
     conditions = Conditions.of(call.request)
     if conditions:
-        # An edit of what the client has read.
+        # A conditional write edits a value that the client has read, so by default the key keeps its session.
         put = msgspec.structs.replace(put, keep_session=query.session is None)
         revision, before = await _write_if(call, key, put, conditions)
         return _written(revision, created=not before)
-    # The previous value says whether the key is new. It is not for those who may only write.
+    # The previous value says whether the key is new. Ask for it only if the caller may read the key.
     asking = msgspec.structs.replace(put, prev_kv=True)
     readable = call.node.rights.missing(asking) is None
     revision, result = await _write(call, asking if readable else put)
@@ -92,7 +101,7 @@ async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Writte
 
 
 async def delete_key(call: HttpCall, query: Remove) -> Written:
-    """Deletes a key; with If-Match, only if it is at such a revision."""
+    """Deletes a key. With `If-Match`, the key is deleted only if its revision matches."""
     key = one_key(call.node.limits, query.name)
     delete = DeleteRange(Selector(key))
     conditions = Conditions.of(call.request)
@@ -125,7 +134,10 @@ async def _write(call: HttpCall, op: Put | DeleteRange | Txn) -> tuple[int, Resu
 async def _write_if(
     call: HttpCall, key: bytes, op: Put | DeleteRange, conditions: Conditions
 ) -> tuple[int, int]:
-    """Makes a write if the conditions hold. Returns its revision, and that of the key before; 0: it did not exist."""
+    """Writes or deletes a key if the conditions hold.
+
+    Returns the revision of the write and the key's previous revision, which is 0 if the key did not exist.
+    """
     selector = Selector(key)
     expected = conditions.only_revision
     if expected is None:

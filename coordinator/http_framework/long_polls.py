@@ -17,7 +17,7 @@ class Polled(NamedTuple):
     """How a long poll ended."""
 
     changes: list[MatchedBatch]
-    """Those that ended it; none if the time ran out."""
+    """The changes that ended the poll. The list is empty if the poll timed out."""
     revision: int
     """No change up to this revision was missed."""
 
@@ -33,9 +33,9 @@ async def wait_for_change(
 ) -> Polled:
     """Waits for a change of keys at revision `start` or later. Raises RequestError.
 
-    `waiting`: entered for the wait; it limits the number of waiting clients, and ends the wait if it must.
-    `is_news`: gets the revision of a change, and returns whether the client's answer is different now; if not, the wait
-    goes on. None: every change is news.
+    The wait runs inside the context `waiting`, which limits the number of waiting clients and can abort the wait.
+    `is_news` is called with the revision of a change, and returns whether the client's answer is different now; if not,
+    the wait continues. Without `is_news`, every change ends the wait.
     """
     loop = asyncio.get_running_loop()
     ends_at, revision = loop.time() + wait_s, start - 1

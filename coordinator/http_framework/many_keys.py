@@ -30,15 +30,15 @@ from coordinator.state.results import Failure, TxnResult
 OpT = TypeVar("OpT", bound=Put | DeleteRange)
 
 ATTEMPTS_MAX = 10
-"""Attempts of a conditional write, if others change the key meanwhile."""
+"""The maximum number of attempts of a conditional write that conflicts with concurrent writes."""
 
 
 OPERATION_OVERHEAD_BYTES = 100
-"""About what a write of one key takes in a command, besides its key and value."""
+"""The approximate size of one operation in a command, excluding its key and value."""
 
 
 def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValue, ...]:
-    """Returns keys of a transaction. Raises RequestError if there are too many."""
+    """Returns the selected keys. Raises RequestError if there are more than `import_keys_max`."""
     limit = node.limits.import_keys_max
     result = node.state.range(Range(selector, revision, limit), counted=False, archived=True)
     if isinstance(result, Failure):
@@ -56,9 +56,9 @@ def nothing_new(selector: Selector, revision: int) -> Compare:
 async def run_all(
     call: HttpCall, compares: Sequence[Compare], ops: Sequence[Put | DeleteRange]
 ) -> int | None:
-    """Returns the revision of a transaction; None if a condition does not hold. Raises RequestError.
+    """Runs a transaction, and returns its revision, or None if a condition does not hold. Raises RequestError.
 
-    People use these writes to change values, so keys keep their sessions.
+    Existing keys stay in their sessions, because users make these writes only to change values.
     """
     check_size(call.node.limits, compares, ops)
     await call.read()
@@ -78,14 +78,14 @@ def check_size(
         raise too_large("the number of keys", len(ops), limits.import_keys_max)
     size = more_bytes + sum(len(put.key) + len(put.value) for put in puts)
     size += OPERATION_OVERHEAD_BYTES * (len(ops) + len(compares))
-    # Members send it to each other in one piece.
+    # Members send a transaction to each other in a single frame, so it must fit into one.
     size_max = limits.peer_frame_size_bytes_max // 2
     if size > size_max:
         raise too_many_bytes("the size of all keys and values", size, size_max)
 
 
 async def run(node: UserNode, txn: Txn) -> int | None:
-    """Returns the revision of a transaction; None if a condition does not hold. Raises RequestError."""
+    """Runs a transaction, and returns its revision, or None if a condition does not hold. Raises RequestError."""
     outcome = await node.propose(Write(txn), node.timing.deadline())
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
@@ -94,7 +94,7 @@ async def run(node: UserNode, txn: Txn) -> int | None:
 
 
 def keeping_session(node: UserNode, op: OpT) -> OpT:
-    """Returns an operation with which an existing key stays in its session."""
+    """Adjusts a put so that an existing key stays in its session, if the user may read the key."""
     if isinstance(op, Put) and not op.session:
         readable = node.rights.missing(Range(Selector(op.key))) is None
         if readable and (kv := node.state.get(op.key)) is not None and kv.session:
@@ -103,7 +103,7 @@ def keeping_session(node: UserNode, op: OpT) -> OpT:
 
 
 def keys_changed() -> RequestError:
-    """Returns the error after too many attempts."""
+    """Returns the error for a write that has conflicted with concurrent writes in all its attempts."""
     return RequestError(
         Status.ABORTED, "KEY_CHANGED", "others keep changing the keys; try again", {"applied": "no"}
     )

@@ -1,4 +1,4 @@
-"""Describes the API as OpenAPI 3.1 does (https://spec.openapis.org/oas/v3.1.1), from the types of its endpoints."""
+"""Generates the API's OpenAPI 3.1 description (https://spec.openapis.org/oas/v3.1.1) from its endpoints' types."""
 
 from __future__ import annotations
 
@@ -21,16 +21,19 @@ REFERENCE = "#/components/schemas/{name}"
 JSON = "application/json"
 
 _HEADERS = {
-    "If-Match": 'Only if the revision or `etag` is one of these: `"7"`, `"7", "8"`, or `*` for any.',
-    "If-None-Match": "Only if the key is at none of these revisions; `*`: only if it does not exist.",
-    "Last-Event-ID": "Continue after this event, in place of `from`.",
-    PAGE_TOKEN: "Only for requests of browsers: the `page_token` of `/api/v1/me`.",
+    "If-Match": 'The request succeeds only if the current revision or `etag` is in this list, such as `"7"` or `"7", '
+    '"8"`. `*` matches anything that exists.',
+    "If-None-Match": "A list of revisions, or `*` for anything that exists. If the current revision matches, a read "
+    "returns 304, and a write fails with 412.",
+    "Last-Event-ID": "The id of the last event that the client received. The watch resumes after that event, and "
+    "`from` is ignored.",
+    PAGE_TOKEN: "The `page_token` from `/api/v1/me`. Only requests from browsers need this header.",
 }
 _STATUSES = {
     200: "Success.",
     201: "Something was created.",
-    304: "The client has this already.",
-    409: "Only a part was done.",
+    304: "The client's copy is still current.",
+    409: "The request succeeded only in part.",
 }
 
 Document = dict[str, Any]
@@ -39,7 +42,7 @@ References = Mapping[Any, Document]
 
 
 class Description:
-    """The endpoint that returns the description."""
+    """The endpoint that returns the OpenAPI description."""
 
     def __init__(self, endpoints: Iterable[Endpoint]) -> None:
         self.endpoint = Endpoint("GET", "/openapi.json", self.read, public=True, about_node=True)
@@ -47,18 +50,18 @@ class Description:
         self._document: Document = {}
 
     async def read(self, call: HttpCall) -> Document:
-        """Returns this description."""
+        """Returns the OpenAPI 3.1 description of the HTTP API."""
         if not self._document:
             self._document = describe(self._endpoints)
         return self._document
 
 
 def describe(endpoints: Sequence[Endpoint]) -> Document:
-    """Returns the description of endpoints."""
+    """Returns the OpenAPI document that describes the endpoints."""
     kinds: dict[Any, None] = {Problem: None}
     for endpoint in endpoints:
         kinds |= dict.fromkeys(filter(_is_struct, (endpoint.body, *endpoint.replies)))
-    # Types of the same name get longer names.
+    # If two types have the same name, msgspec puts the paths of their modules into the names of their schemas.
     found, schemas = msgspec.json.schema_components(tuple(kinds), ref_template=REFERENCE)
     references = dict(zip(kinds, found, strict=True))
     paths: dict[str, Document] = {}
@@ -66,7 +69,7 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
     for endpoint in endpoints:
         name = endpoint.handler.__name__
         if name in names:
-            # The other path for keys.
+            # The handlers for keys also serve `/key?name=`, and each operation needs a unique id.
             name += "_by_name"
         names.add(name)
         path = paths.setdefault(PREFIX + re.sub(r"\{/(\w+)\}", r"/{\1}", endpoint.path), {})
@@ -76,7 +79,7 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
         "info": {
             "title": "Coordinator",
             "version": __version__,
-            "description": "Keys, changes and services of a cluster. Every node answers.",
+            "description": "Keys, changes and services of a cluster. Every node serves this API.",
         },
         "paths": paths,
         "components": {
@@ -86,7 +89,7 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
                 "password": {"type": "http", "scheme": "basic"},
             },
         },
-        # The first one: if no users are set up.
+        # The empty entry allows requests without credentials, which work while authentication is off.
         "security": [{}, {"token": []}, {"password": []}],
     }
 
@@ -132,7 +135,7 @@ def _parameters(endpoint: Endpoint) -> Iterator[Document]:
 
 
 def _simplified(field: Document) -> Document:
-    """Returns the schema of a parameter: without null, which can't be sent, and with bytes as they are written."""
+    """Adapts a field's JSON schema to a URL parameter, which can't be null and does not encode bytes in base64."""
     field = dict(field)
     if field.get("default", 0) is None:
         del field["default"]
@@ -171,7 +174,7 @@ def _content(endpoint: Endpoint, kind: Any, references: References) -> Document:
 def _responses(endpoint: Endpoint, references: References) -> Document:
     content: Document = {}
     for kind in endpoint.replies:
-        # Beside a document, a `web.Response` is one without content.
+        # A handler that also returns a document uses `web.Response` only for replies without a body.
         if kind is not web.Response or len(endpoint.replies) == 1:
             content |= _content(endpoint, kind, references)
     found: Document = {

@@ -10,16 +10,24 @@ from msgspec import Meta
 
 from coordinator.errors import invalid
 
-Limit = Annotated[int, Meta(ge=1, le=1000, description="Return at most this many.")]
+Limit = Annotated[int, Meta(ge=1, le=1000, description="The maximum number of items on a page.")]
 Next = Annotated[
     str | None,
-    Meta(description="For the next page: `next` of the previous one; all else the same."),
+    Meta(
+        description="To get the next page, pass the field `next` of the previous reply, and leave the other "
+        "parameters unchanged."
+    ),
 ]
-HasNext = Annotated[str, Meta(description="For the next page. Missing: this is the last one.")]
+HasNext = Annotated[
+    str,
+    Meta(
+        description="The token to pass as the parameter `next` to get the next page. The last page has no token."
+    ),
+]
 
 
 def position_of(token: str | None) -> bytes:
-    """Returns the key that `next` stands for; empty: the beginning. Raises RequestError."""
+    """Returns the key that a page token encodes, or empty bytes if there is no token. Raises RequestError."""
     if token is None:
         return b""
     try:
@@ -32,5 +40,5 @@ def position_of(token: str | None) -> bytes:
 
 
 def token_of(position: bytes) -> str:
-    """Returns the text that stands for a key; it needs no encoding in a URL."""
+    """Returns the page token for a key. The token needs no escaping in a URL."""
     return base64.urlsafe_b64encode(position).decode().rstrip("=")

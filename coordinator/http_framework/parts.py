@@ -16,11 +16,11 @@ from coordinator.limit_log import Excess, report_closed
 from coordinator.plugins.interface import Caller
 
 SMALL_BYTES = 16 * 1024
-"""Less than what a connection buffers before writing has to wait."""
+"""A part of up to this size fits into a connection's empty write buffer, so writing it never waits."""
 
 
 class Asked(Protocol):
-    """A request, as the gateways have it."""
+    """The properties that this module needs from a gateway's request object."""
 
     @property
     def request(self) -> web.Request: ...
@@ -33,13 +33,16 @@ class Asked(Protocol):
 
 
 class Stalled(Exception):
-    """The client reads nothing."""
+    """Raised when a client has stopped reading its response."""
 
 
 async def send_parts(
     call: Asked, response: web.StreamResponse, parts: AsyncGenerator[bytes]
 ) -> None:
-    """Sends parts as they come. Raises RequestError if the first one fails; later, the response breaks off."""
+    """Sends each part as soon as `parts` yields it.
+
+    Raises RequestError if `parts` fails before the first part. A later failure aborts the connection.
+    """
     request = call.request
     response.headers.update(HEADERS)
     async with aclosing(parts):
@@ -53,7 +56,7 @@ async def send_parts(
         except Exception as error:
             if not response.prepared:
                 raise
-            # Otherwise, the client would take what it has for the whole.
+            # Abort the connection, so that the client does not take the partial response for a complete one.
             if request.transport is not None:
                 request.transport.abort()
             if not isinstance(error, (Stalled, RequestError)):
@@ -64,7 +67,8 @@ async def send_part(call: Asked, response: web.StreamResponse, part: bytes) -> N
     """Sends one part. Raises Stalled if the client does not read it in time."""
     transport = call.request.transport
     if len(part) <= SMALL_BYTES and transport is not None and _is_empty(transport):
-        # This never waits, and an event may go to thousands of clients: a timer would take as long as sending it.
+        # This write never waits, so skip the timeout. Setting a timer costs as much as the write, and an event may go
+        # to thousands of clients.
         await response.write(part)
         return
     stall_ms = call.node.timing.client_stall_ms
@@ -84,5 +88,5 @@ def _is_empty(transport: asyncio.Transport) -> bool:
     try:
         return transport.get_write_buffer_size() == 0
     except NotImplementedError:
-        # Requests over HTTP/2 share the buffer of their connection, which says when to wait.
+        # HTTP/2 requests share the buffer of their connection, so any write may have to wait.
         return False

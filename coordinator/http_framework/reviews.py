@@ -9,28 +9,48 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 NAMES_MAX = 8
-"""The levels of a path that are looked for."""
+"""The maximum number of names in a path that `line_of` searches for."""
 
 
 class Review(Struct, kw_only=True):
-    """Whether a value can be used."""
+    """The result of validating a value without writing it."""
 
-    fault: Annotated[str, Meta(description="Why it can't. Missing: it can.")] | UnsetType = UNSET
-    line: Annotated[int, Meta(description="That of the fault, from 1, if known.")] | UnsetType = (
-        UNSET
-    )
-    warnings: Annotated[list[str], Meta(description="What may not have the expected effect.")] = []
+    fault: (
+        Annotated[
+            str,
+            Meta(
+                description="Why the value is invalid. The field is missing if the value is valid."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    line: (
+        Annotated[
+            int,
+            Meta(
+                description="The number of the line with the error, starting at 1, if it is known."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    warnings: Annotated[
+        list[str],
+        Meta(
+            description="Warnings about parts of the value that may not have the expected effect."
+        ),
+    ] = []
 
 
 def line_of(content: bytes, names: Sequence[str]) -> int | UnsetType:
-    """Returns the line with the last name of a path such as `server`, `port`, as far as it is found.
+    """Searches a document for a path such as `server`, `port`, and returns the line of the last name that is found.
 
-    For faults of values, of which parsers don't keep the position. It works alike for JSON, YAML, TOML and properties.
+    This locates an invalid value, whose position the parsers don't keep. The search works for JSON, YAML, TOML and
+    properties files.
     """
     start = end = 0
     for name in names[:NAMES_MAX]:
         word = re.escape(name[:100].encode(errors="replace"))
-        # The name comes first, so that the search takes no longer than that for a plain text.
+        # The pattern begins with the literal name, so that it is as fast as a search for plain text.
         pattern = re.compile(word + rb"""(?<![\w-]%b)["']?[ \t]{0,8}[:=.\]]""" % word)
         if (found := pattern.search(content, end)) is None:
             break

@@ -18,43 +18,63 @@ from coordinator.state.view import with_prefix
 
 WAIT_S_MAX = 300
 
-Prefix = Annotated[bytes, Meta(description="All keys that begin with this.")]
-Key = Annotated[bytes, Meta(description="Only this key.")]
-Service = Annotated[str, Meta(description="All keys of this service.")]
-AtRevision = Annotated[Revision, Meta(description="Read the state at this revision; 0: now.")]
+Prefix = Annotated[bytes, Meta(description="Selects all keys that begin with this prefix.")]
+Key = Annotated[bytes, Meta(description="Selects only this key.")]
+Service = Annotated[str, Meta(description="Selects all keys of this service.")]
+AtRevision = Annotated[
+    Revision, Meta(description="Read the state at this revision. 0 means the current revision.")
+]
 Local = Annotated[
-    bool, Meta(description="Read what this node knows without asking others; may be outdated.")
+    bool,
+    Meta(
+        description="Read this node's own state without asking other nodes. The result may be out of date."
+    ),
 ]
 Search = Annotated[
-    str, Meta(max_length=512, description="Only those with this text, whatever its case.")
+    str,
+    Meta(
+        max_length=512,
+        description="Return only the items that contain this text, ignoring case. The route's description names "
+        "the fields that are searched.",
+    ),
 ]
 Readable = Annotated[
-    bool, Meta(description="Leave out keys that the user may not read, instead of refusing all.")
+    bool,
+    Meta(
+        description="Leave out keys that the user may not read, instead of refusing the whole request."
+    ),
 ]
 Wait = Annotated[
     int, Meta(ge=0, le=WAIT_S_MAX, description="Wait for a change, up to this many seconds.")
 ]
 ValueLimit = Annotated[
-    int, Meta(ge=0, description="Cut values that are longer than this many bytes.")
+    int, Meta(ge=0, description="Truncate values that are longer than this many bytes.")
 ]
 
 
 class SelectedKeys(Struct, kw_only=True):
-    """Some keys, for people: bytes that are not UTF-8 are escaped."""
+    """A key, a prefix or a range of keys, in a form for display. Bytes that are not UTF-8 are escaped."""
 
     kind: Annotated[
         Literal["key", "prefix", "range"],
-        Meta(description="Only `key`, all that begin with it, or all from it on."),
+        Meta(
+            description="Whether the field `key` is a single key, a prefix, or the first key of a range."
+        ),
     ]
     key: str
     end: (
-        Annotated[str, Meta(description="The first key after a range; missing: it has no end.")]
+        Annotated[
+            str,
+            Meta(
+                description="The exclusive end of a range. The field is missing if the range has no end."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
 
 def describe_keys(key: bytes, end: bytes | None) -> SelectedKeys:
-    """Returns the keys of a `Selector` with these fields."""
+    """Returns the displayable form of `Selector(key, end)`."""
     if end is None:
         return SelectedKeys(kind="key", key=shown(key))
     if end == with_prefix(key).end:
@@ -63,17 +83,17 @@ def describe_keys(key: bytes, end: bytes | None) -> SelectedKeys:
 
 
 def finds(search: str, texts: Iterable[str | None], terms: Iterable[str] = ()) -> bool:
-    """Returns whether a search finds a row of a table, whatever its case.
+    """Returns whether a search text matches a row of a table, ignoring case.
 
-    It must be a part of one of the `texts`, or equal one of the `terms`. Those are fixed words such as "healthy", so a
-    search for a service named "health" does not find every row.
+    The search text must be a substring of one of the `texts`, or equal one of the `terms`. The terms are fixed words
+    such as "healthy", so a search for a service named "health" does not find every row.
     """
     wanted = search.lower()
     return wanted in "\n".join(filter(None, texts)).lower() or wanted in terms
 
 
 def one_key(limits: Limits, name: bytes) -> bytes:
-    """Returns a key that a request names. Raises RequestError."""
+    """Validates a key from a request, and returns it. Raises RequestError."""
     check_key(limits, "key", name)
     return name
 
@@ -84,7 +104,7 @@ def select(
     key: bytes | None = None,
     service: str | None = None,
 ) -> Selector:
-    """Returns the keys that one of these parameters selects; all keys without any. Raises RequestError."""
+    """Returns the keys that `prefix`, `key` or `service` selects, by default all keys. Raises RequestError."""
     if sum(given is not None for given in (prefix, key, service)) > 1:
         raise invalid("prefix", "and key and service exclude each other")
     if key is not None:

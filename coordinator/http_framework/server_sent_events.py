@@ -1,6 +1,6 @@
 """Responses that are Server-Sent Events (https://html.spec.whatwg.org/multipage/server-sent-events.html).
 
-A client that reads slowly gets its events later, from history. One that reads nothing for a while is cut off.
+A client that reads slowly gets its events later, from history. A client that reads nothing for a while is disconnected.
 """
 
 from __future__ import annotations
@@ -22,23 +22,28 @@ from coordinator.plugins.interface import STALE
 
 EVENT_STREAM = "text/event-stream"
 PING_S = 15.0
-"""How often a stream without events shows that it is alive."""
+"""The interval between pings on an idle stream."""
 
 NO_HEADERS: Mapping[str, str] = {}
 
 Progress = Annotated[
     bool,
     msgspec.Meta(
-        description="Send the event `progress` while nothing happens, because a web page can't see pings."
+        description="Send `progress` events instead of pings while the stream is idle. Pings are comment lines, "
+        "which a web page's script can't see."
     ),
 ]
 
 _LINE_ENDS = {end.encode(): b"\\u%04x" % ord(end) for end in "\x85\u2028\u2029"}
-"""JSON allows them in strings, but Node's readline, Java's Scanner and httpx end a line at some or all of them."""
+"""The JSON escapes of Unicode line separators.
+
+JSON allows these characters in strings, but Node's readline, Java's Scanner and httpx end a line at some or all of
+them.
+"""
 
 
 def json_line(document: object) -> bytes:
-    """Returns JSON on one line, as a line break would end the field."""
+    """Returns JSON on one line, as a line break would end the event's `data` field."""
     line = msgspec.json.encode(document)
     if not line.isascii():
         for end, escaped in _LINE_ENDS.items():
@@ -47,7 +52,7 @@ def json_line(document: object) -> bytes:
 
 
 def event(kind: str, document: object, id: int | None = None) -> bytes:
-    """Returns one event."""
+    """Encodes one event whose data is a JSON document."""
     lines = [b"event: " + kind.encode(), b"data: " + json_line(document)]
     if id is not None:
         lines.append(b"id: %d" % id)
@@ -55,7 +60,7 @@ def event(kind: str, document: object, id: int | None = None) -> bytes:
 
 
 def ping(id: int | None = None) -> bytes:
-    """Returns a comment, which no program sees. `id`: from where a client continues that reconnects."""
+    """Returns a comment line that keeps the stream alive. With `id`, a reconnecting client resumes after that id."""
     return b": ping\n\n" if id is None else b": ping\nid: %d\n\n" % id
 
 
@@ -82,7 +87,7 @@ async def send_events(
     response = web.StreamResponse(
         headers={
             "Content-Type": EVENT_STREAM,
-            # For nginx, which would collect events before it passes them on.
+            # Tell nginx not to buffer the events.
             "X-Accel-Buffering": "no",
             **headers,
         }
@@ -98,7 +103,8 @@ async def send_events(
     except RequestError as error:
         if not response.prepared:
             raise
-        # A client that allows stale data connects again, and the header of that response tells it.
+        # Send no `failed` event about staleness to a client that allows stale data. That client reconnects, and learns
+        # from the next response's header that the node is stale.
         if not (isinstance(error, NotCurrent) and allows_stale(call.request)):
             await send_part(call, response, event("failed", problem_of(error)))
     await response.write_eof()
@@ -106,7 +112,7 @@ async def send_events(
 
 
 async def _with_failure(events: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
-    """Yields the events; an error after the first one becomes the last event."""
+    """Yields the events. A RequestError after the first event is turned into a final `failed` event."""
     begun = False
     async with aclosing(events):
         try:

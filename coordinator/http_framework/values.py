@@ -1,4 +1,4 @@
-"""The JSON form of keys and their changes. Bytes that are not UTF-8 text are written in base64, under another name."""
+"""The JSON form of keys and values. Bytes that are not UTF-8 text go into fields whose names end in `_base64`."""
 
 from __future__ import annotations
 
@@ -14,17 +14,22 @@ from coordinator.state.model import KeyValue, Stamp, author_and_time, signed_id
 
 REVISION_MAX = (1 << 63) - 1
 SIZE_OVERHEAD_BYTES = 150
-"""About what an entry takes in JSON besides its key and value."""
+"""The approximate size of an entry in JSON, excluding its key and value."""
 
 Revision = Annotated[int, Meta(ge=0, le=REVISION_MAX)]
 Id = Annotated[
     str,
-    Meta(pattern=r"^-?[0-9]{1,19}$", description="A number as text: JavaScript would round it."),
+    Meta(
+        pattern=r"^-?[0-9]{1,19}$",
+        description="A 64-bit id, written as a string because JavaScript would round such a large number.",
+    ),
 ]
 TextKey = Annotated[str, Meta(description="The key, if it is UTF-8 text.")]
-Base64Key = Annotated[str, Meta(description="Any other key, in base64.")]
+Base64Key = Annotated[str, Meta(description="The key in base64, for a key that is not UTF-8 text.")]
 TextValue = Annotated[str, Meta(description="The value, if it is UTF-8 text.")]
-Base64Value = Annotated[str, Meta(description="Any other value, in base64.")]
+Base64Value = Annotated[
+    str, Meta(description="The value in base64, for a value that is not UTF-8 text.")
+]
 
 
 class Entry(Struct, kw_only=True):
@@ -34,19 +39,26 @@ class Entry(Struct, kw_only=True):
     key_base64: Base64Key | UnsetType = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    truncated: Annotated[bool, Meta(description="The value was cut.")] | UnsetType = UNSET
-    size: Annotated[int, Meta(description="Of the whole value, in bytes.")]
-    revision: Annotated[int, Meta(description="That of the last write.")]
+    truncated: Annotated[bool, Meta(description="True if the value was truncated.")] | UnsetType = (
+        UNSET
+    )
+    size: Annotated[
+        int, Meta(description="The size of the whole value in bytes, before any truncation.")
+    ]
+    revision: Annotated[int, Meta(description="The revision of the key's last write.")]
     created: Annotated[int, Meta(description="The revision that created the key.")]
-    version: Annotated[int, Meta(description="The number of writes since then.")]
-    session: Annotated[Id, Meta(description="The session that owns it.")] | UnsetType = UNSET
+    version: Annotated[
+        int,
+        Meta(description="The number of writes to the key, including the write that created it."),
+    ]
+    session: Annotated[Id, Meta(description="The session that owns the key.")] | UnsetType = UNSET
 
 
 EntryT = TypeVar("EntryT", bound=Entry)
 
 
 def text_of(content: bytes) -> tuple[str | UnsetType, str | UnsetType]:
-    """Returns bytes as text, or else in base64."""
+    """Returns `(text, UNSET)` for valid UTF-8, and `(UNSET, base64)` for other bytes."""
     try:
         return content.decode(), UNSET
     except UnicodeDecodeError:
@@ -54,12 +66,12 @@ def text_of(content: bytes) -> tuple[str | UnsetType, str | UnsetType]:
 
 
 def shown(content: bytes) -> str:
-    """Returns bytes as text for people, with escapes for those that are not UTF-8."""
+    """Decodes bytes for display, and escapes the bytes that are not UTF-8."""
     return content.decode(errors="backslashreplace")
 
 
 def shorten(value: bytes, size_max: int | None) -> bytes:
-    """Returns the beginning of a value that is longer than this. Text is not cut within a character."""
+    """Truncates a value to at most `size_max` bytes. Text is not cut within a character."""
     if size_max is None or len(value) <= size_max:
         return value
     for size in range(size_max, max(size_max - 4, 0), -1):
@@ -78,7 +90,10 @@ def entry(
     value_size_max: int | None = None,
     kind: type[EntryT] = Entry,  # type: ignore[assignment]  # a default for a type variable
 ) -> EntryT:
-    """Returns the entry of a key. `value_size_max`: longer values are cut. `kind`: with which further fields."""
+    """Returns the JSON entry for a key.
+
+    A value longer than `value_size_max` bytes is truncated. `kind` is the subclass of `Entry` to create.
+    """
     found = kind(
         size=len(kv.value), revision=kv.mod_revision, created=kv.create_revision, version=kv.version
     )
@@ -112,7 +127,7 @@ def bytes_of(
 
 
 def session_of(id: str) -> int:
-    """Returns the number of a session. Raises RequestError."""
+    """Parses the id of a session. Raises RequestError."""
     number = int(id)
     if not -REVISION_MAX <= number <= REVISION_MAX:
         raise invalid("session", "is not the id of a session")
@@ -120,6 +135,6 @@ def session_of(id: str) -> int:
 
 
 def signature(stamp: Stamp | None) -> tuple[str | UnsetType, str | UnsetType]:
-    """Returns who made a change and when, as far as it is known."""
+    """Returns the author and the time of a change. Each is UNSET if it is unknown."""
     author, time_ms = author_and_time(stamp)
     return author or UNSET, format_time(time_ms) if time_ms else UNSET
