@@ -289,7 +289,7 @@ class Host(Background, Protocol):
 
     @property
     def logins(self) -> Logins:
-        """The password checker, for protocols that issue tokens or set passwords. Others use `Caller.log_in`."""
+        """Checks passwords for protocols that issue tokens or set passwords. Other protocols use `Caller.log_in`."""
         ...
 
     @property
