@@ -1,4 +1,4 @@
 """The HTTP API: keys, changes and services for `curl`, scripts and web pages (docs/guides/http.md).
 
-It calls the same functions as the native API, with the node of the user, and has no rules of its own about keys.
+The endpoints call the same functions as the native API, with the caller's rights, and add no rules about keys.
 """

@@ -16,57 +16,76 @@ RANGES_MAX = 1000
 
 
 class Credentials(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A user and its password."""
+    """The user name and the password for a login."""
 
     user: str
     password: str
 
 
 class Login(Struct, kw_only=True):
-    """Proof of who the user is, for the header `Authorization: Bearer TOKEN`."""
+    """A login token, which the client sends in the header `Authorization: Bearer TOKEN`."""
 
     token: str
     expires_in_s: int
 
 
 class KeyRange(Struct, kw_only=True):
-    """Keys from the first one on. Without an end: up to the last key."""
+    """A range of keys. A range without an end includes all keys from `start` on."""
 
-    start: Annotated[str, Meta(description="If it is UTF-8 text.")] | UnsetType = UNSET
+    start: (
+        Annotated[str, Meta(description="The first key of the range, if it is UTF-8 text.")]
+        | UnsetType
+    ) = UNSET
     start_base64: str | UnsetType = UNSET
-    end: Annotated[str, Meta(description="The first key after the range.")] | UnsetType = UNSET
+    end: (
+        Annotated[str, Meta(description="The exclusive end of the range, if it is UTF-8 text.")]
+        | UnsetType
+    ) = UNSET
     end_base64: str | UnsetType = UNSET
 
 
 class Me(Struct, kw_only=True):
-    """Who sent the request."""
+    """The caller's identity and rights."""
 
-    user: Annotated[str | None, Meta(description="null: not known.")]
+    user: Annotated[
+        str | None, Meta(description="The caller's user name, or null for an anonymous caller.")
+    ]
     roles: list[str]
     users_enabled: Annotated[
-        bool, Meta(description="Whether requests need a login and are limited by its rights.")
+        bool,
+        Meta(
+            description="Whether authentication is on, so that requests need a login and are limited to the "
+            "user's rights."
+        ),
     ]
     may_read: Annotated[
-        list[KeyRange], Meta(description="What the user may read; the first 1000 ranges.")
+        list[KeyRange],
+        Meta(
+            description="The ranges of keys that the caller may read. Only the first 1000 ranges are listed."
+        ),
     ]
     may_write: list[KeyRange]
     page_token: Annotated[
         str,
-        Meta(description="For the header X-Coordinator-Page, which changes from browsers need."),
+        Meta(
+            description="The token that a browser must send in the header `X-Coordinator-Page` with each request "
+            "that changes data."
+        ),
     ]
 
 
 async def log_in(call: HttpCall, body: Credentials) -> Login:
-    """Returns a token for a user name and a password."""
+    """Logs in with a user name and a password, and returns a bearer token."""
     call.logins.check_size(body.password)
-    # A token for a password that has changed meanwhile is refused by every node that knows of the change.
+    # A stale node may issue a token, too. If the password has changed meanwhile, every node that knows of the change
+    # refuses that token.
     await call.read(only_reads=True)
     token = await call.logins.login(body.user, body.password)
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 
 async def describe_caller(call: HttpCall) -> Me:
-    """Returns who sent the request, and the token that pages in a browser need."""
+    """Returns the caller's name, roles and rights, and the token that a web page needs to make changes."""
     await call.read()
     accounts = call.node.state.accounts
     user = accounts.user(call.node.user)

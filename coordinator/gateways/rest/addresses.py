@@ -19,18 +19,25 @@ _PATHS = {
     "Spring Cloud Config": "/spring",
     "OpenFeature": "/ofrep/v1",
 }
-"""What is served wherever the HTTP API is."""
+"""The paths of the protocols that are served at the same address as the HTTP API."""
 _TITLES = {"dns": "DNS", "zookeeper": "ZooKeeper"}
-"""Of gateways whose names need more than a capital letter."""
+"""The display names of the gateways for which `str.title` gives the wrong spelling."""
 
 
 class Address(Struct, kw_only=True):
-    """Where a protocol is served."""
+    """The address at which a node serves one protocol."""
 
     protocol: str
-    address: Annotated[str, Meta(description="`host:port`, or a URL. Empty: it is turned off.")]
-    tls: Annotated[bool, Meta(description="Whether it offers TLS.")]
-    setting: Annotated[str, Meta(description="The one that sets it.")]
+    address: Annotated[
+        str,
+        Meta(
+            description="The address as `host:port` or as a URL. It is empty if the protocol is turned off."
+        ),
+    ]
+    tls: Annotated[bool, Meta(description="Whether the address offers TLS.")]
+    setting: Annotated[
+        str, Meta(description="The name of the setting that configures this address.")
+    ]
 
 
 class Addresses(Struct, kw_only=True):
@@ -47,7 +54,7 @@ class AddressList:
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
-        """The endpoint for clients."""
+        """The HTTP endpoints that this object serves."""
         return (Endpoint("GET", "/cluster/addresses", self.list_addresses, about_node=True),)
 
     async def list_addresses(self, call: HttpCall) -> Addresses:
@@ -78,7 +85,7 @@ class AddressList:
             for protocol, path in _PATHS.items():
                 yield at(protocol, *(client if front else plain), path)
         for name, bound in self._host.addresses():
-            # Eureka's address is only a further one, and DNS has no TLS.
+            # Omit an unset `eureka_address`, because Eureka is also served beside the HTTP API. DNS never uses TLS.
             if bound or name != "eureka":
                 title = _TITLES.get(name, name.title())
                 yield at(

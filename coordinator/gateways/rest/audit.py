@@ -15,21 +15,26 @@ from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import SelectedKeys, describe_keys
 
 PARTS_MAX = 16
-"""Parts of the log that one request searches."""
+"""The maximum number of calls of `AuditLog.search_back` for one request. Each call searches a part of the log."""
 
 
 class AuditQuery(Struct, kw_only=True):
     """Parameters for searching the audit log."""
 
-    user: Annotated[str, Meta(description="Only entries of this user, or about it.")] = ""
-    prefix: Annotated[bytes, Meta(description="Only entries about keys with this prefix.")] = b""
+    user: Annotated[
+        str,
+        Meta(description="Return only entries that this user caused, or that are about this user."),
+    ] = ""
+    prefix: Annotated[
+        bytes, Meta(description="Return only entries about keys with this prefix.")
+    ] = b""
     event: Literal["login", "denied", "change"] | None = None
     limit: Limit = 100
     next: Next | None = None
 
 
 class AuditEntry(Struct, kw_only=True):
-    """An entry; docs/operate/security.md explains its fields."""
+    """An entry of the audit log. docs/operate/security.md explains its fields."""
 
     time: str
     event: str
@@ -44,11 +49,13 @@ class AuditEntry(Struct, kw_only=True):
 
 
 class AuditEntries(Struct, kw_only=True):
-    """Entries of one node, the newest first. A page may have few or none, although others follow."""
+    """A page of one node's audit log, newest first. A page may be short or empty even if more pages follow."""
 
     node: str
     entries: list[AuditEntry]
-    damaged: Annotated[int, Meta(description="Lines that could not be read.")]
+    damaged: Annotated[
+        int, Meta(description="The number of damaged lines in the log that could not be read.")
+    ]
     next: HasNext | UnsetType = UNSET
 
 

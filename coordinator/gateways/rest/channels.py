@@ -29,40 +29,45 @@ from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 from coordinator.state.model import Access
 
 PIECE_SIZE_BYTES = 64 * 1024
-"""About how much is sent at once."""
+"""The approximate maximum size of one write to a subscriber."""
 
 TextName = Annotated[str, Meta(description="The name, if it is UTF-8 text.")]
-Base64Name = Annotated[str, Meta(description="Any other name, in base64.")]
+Base64Name = Annotated[
+    str, Meta(description="The name in base64, for a name that is not UTF-8 text.")
+]
 Pattern = Annotated[
     bytes,
     Meta(
-        description="Channels that match: `*` stands for any characters, `?` for one, `[a-z]` for one of a set."
+        description="Selects the channels whose names match this pattern. `*` matches any characters, `?` one "
+        "character, and `[a-z]` one character of a set."
     ),
 ]
 
 
 class Channel(Struct, kw_only=True):
-    """The channel in the path."""
+    """The path parameter that names a channel."""
 
     channel: bytes
 
 
 class Receivers(Struct, kw_only=True):
-    """How often a message was delivered."""
+    """The result of publishing a message, with the number of its deliveries."""
 
     receivers: int
 
 
 class Subscription(Struct, kw_only=True):
-    """What to subscribe to: a channel, or those that match a pattern."""
+    """Parameters for subscribing to one channel, or to all channels that match a pattern."""
 
-    channel: Annotated[bytes, Meta(description="Its name.")] | None = None
+    channel: (
+        Annotated[bytes, Meta(description="The name of the channel to subscribe to.")] | None
+    ) = None
     pattern: Pattern | None = None
     progress: Progress = False
 
 
 class Message(Struct, kw_only=True):
-    """A message."""
+    """A message that was published on a channel."""
 
     channel: TextName | UnsetType = UNSET
     channel_base64: Base64Name | UnsetType = UNSET
@@ -71,7 +76,7 @@ class Message(Struct, kw_only=True):
 
 
 class Selection(Struct, kw_only=True):
-    """Which channels to list; by default all that are in use."""
+    """Parameters for listing channels. By default, all channels in use are listed."""
 
     pattern: Pattern | None = None
 
@@ -82,7 +87,10 @@ class ChannelEntry(Struct, kw_only=True):
     name: TextName | UnsetType = UNSET
     name_base64: Base64Name | UnsetType = UNSET
     subscribers: Annotated[
-        int, Meta(description="Without those who get its messages because of a pattern.")
+        int,
+        Meta(
+            description="The number of the channel's subscribers, excluding subscribers of patterns."
+        ),
     ]
     rate: Annotated[float, Meta(description="Messages per second, averaged over ten seconds.")]
 
@@ -96,14 +104,31 @@ class PatternEntry(Struct, kw_only=True):
 
 
 class MemberEntry(Struct, kw_only=True):
-    """What a node has counted since it started."""
+    """The pub/sub statistics of one node since it started."""
 
     name: str
-    subscribers: Annotated[int, Meta(description="Clients that have subscriptions now.")]
-    published: Annotated[int, Meta(description="Messages from its clients.")]
-    delivered: Annotated[int, Meta(description="Deliveries to its clients.")]
-    dropped: Annotated[int, Meta(description="Messages that other nodes missed: too slow.")]
-    cut_off: Annotated[int, Meta(description="Subscribers that read too slowly.")]
+    subscribers: Annotated[
+        int, Meta(description="The number of the node's clients that currently have subscriptions.")
+    ]
+    published: Annotated[
+        int, Meta(description="The number of messages that the node's clients have published.")
+    ]
+    delivered: Annotated[
+        int, Meta(description="The number of messages that the node has delivered to its clients.")
+    ]
+    dropped: Annotated[
+        int,
+        Meta(
+            description="The number of messages that the node did not forward to another node, because that node was "
+            "too slow."
+        ),
+    ]
+    cut_off: Annotated[
+        int,
+        Meta(
+            description="The number of subscribers that were disconnected because they read too slowly."
+        ),
+    ]
 
 
 class ChannelList(Struct, kw_only=True):
@@ -111,8 +136,12 @@ class ChannelList(Struct, kw_only=True):
 
     channels: list[ChannelEntry]
     patterns: list[PatternEntry]
-    members: Annotated[list[MemberEntry], Meta(description="Nodes that have replied in time.")]
-    more: Annotated[bool, Meta(description="There are more than are listed.")]
+    members: Annotated[
+        list[MemberEntry], Meta(description="The statistics of each node that replied in time.")
+    ]
+    more: Annotated[
+        bool, Meta(description="Whether there are more channels or patterns than this reply lists.")
+    ]
 
 
 def _may_publish(node: UserNode, query: Channel) -> None:
@@ -121,14 +150,15 @@ def _may_publish(node: UserNode, query: Channel) -> None:
 
 
 async def publish(call: HttpCall, query: Channel, body: bytes) -> Receivers:
-    """Sends the body to everyone who has subscribed to the channel now. Nothing is stored."""
+    """Publishes the request body to the channel's current subscribers. The message is not stored."""
     return Receivers(receivers=await call.node.publish(query.channel, body))
 
 
 async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
     """Reports the messages of channels as Server-Sent Events.
 
-    After the event `start`, each `message` comes once. Those that are sent while a client reconnects are lost.
+    The stream begins with the event `start`, followed by one `message` event for each message. Messages that are
+    published while a client reconnects are lost.
     """
     if (query.channel is None) == (query.pattern is None):
         raise invalid("channel", "is missing: give a channel, or else a pattern")
@@ -137,7 +167,7 @@ async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
 
 async def _messages(call: HttpCall, query: Subscription) -> AsyncGenerator[bytes]:
     loop, news = asyncio.get_running_loop(), asyncio.Event()
-    # One timer serves all messages until it is time for a ping.
+    # The ping timer is renewed only after it has fired, so that messages need no timers of their own.
     timer = loop.call_later(PING_S, news.set)
     subscriber = call.node.open_subscriber(news.set, cost=STREAM_COST, peer=call.peer)
     try:
@@ -178,7 +208,7 @@ def _encode(delivery: Delivery) -> bytes:
 
 
 async def list_channels(call: HttpCall, query: Selection) -> ChannelList:
-    """Returns the channels that have subscribers or had messages lately, and figures of each node."""
+    """Returns the channels that have subscribers or recent messages, and the pub/sub statistics of each node."""
     reply = await listing.list_channels(call.node, query.pattern)
     found = ChannelList(
         channels=[],

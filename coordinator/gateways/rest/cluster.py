@@ -12,7 +12,12 @@ from coordinator.http_framework.values import Id
 from coordinator.node.health.polls import member_lags
 from coordinator.version import BUILD
 
-Role = Annotated[str, Meta(description="`leader`, `follower`, or `learner`, which does not vote.")]
+Role = Annotated[
+    str,
+    Meta(
+        description="The member's role: `leader`, `follower` or `learner`. A learner does not vote."
+    ),
+]
 
 
 def role_of(*, leader: bool, voter: bool) -> str:
@@ -27,48 +32,74 @@ class Member(Struct, kw_only=True):
     name: str
     role: Role
     connected: Annotated[
-        bool, Meta(description="Whether the node that replies is connected to it.")
+        bool, Meta(description="Whether the node that replies is connected to this member.")
     ]
-    address: Annotated[str, Meta(description="For clients; empty while not known.")]
-    peer_address: Annotated[str, Meta(description="For other members.")]
+    address: Annotated[
+        str,
+        Meta(
+            description="The address at which the member serves clients. It is empty while it is unknown."
+        ),
+    ]
+    peer_address: Annotated[
+        str, Meta(description="The address at which other members reach this member.")
+    ]
     lag: Annotated[
         int | None,
-        Meta(description="Committed log entries that it has not applied yet; null: not known."),
+        Meta(
+            description="The number of committed log entries that the member has not applied yet, or null if "
+            "that is unknown."
+        ),
     ]
 
 
 class Alarm(Struct, kw_only=True):
     """A problem that needs an operator."""
 
-    kind: Annotated[str, Meta(description="Such as `disk` or `space_quota`.")]
-    member: Annotated[str, Meta(description="Empty: the whole cluster.")]
+    kind: Annotated[str, Meta(description="The kind of alarm, such as `disk` or `space_quota`.")]
+    member: Annotated[
+        str,
+        Meta(
+            description="The name of the affected member. It is empty if the alarm concerns the whole cluster."
+        ),
+    ]
     message: str
 
 
 class Outage(Struct, kw_only=True):
-    """The node has not been current for longer than elections take, so its state may be outdated."""
+    """Describes a stale node, which has been unable to confirm its state for longer than an election takes."""
 
     age_s: Annotated[
         float | None,
-        Meta(description="How long ago it last was; null: not since it started."),
+        Meta(
+            description="The number of seconds since the node was last up to date, or null if it has not been up "
+            "to date since it started."
+        ),
     ]
 
 
 class Cluster(Struct, kw_only=True):
-    """The cluster, as the node sees it that replies."""
+    """The status of the cluster, as seen by the node that replies."""
 
     id: Id
     revision: int
     term: int
-    leader: Annotated[str, Meta(description="Empty while there is none.")]
-    outage: Annotated[Outage | None, Meta(description="null: the node is current.")]
+    leader: Annotated[
+        str,
+        Meta(description="The name of the leader. It is empty while the cluster has no leader."),
+    ]
+    outage: Annotated[
+        Outage | None,
+        Meta(
+            description="Set if the replying node's state may be out of date, and null otherwise."
+        ),
+    ]
     members: list[Member]
     alarms: list[Alarm]
     node: Node
 
 
 class Node(Struct, kw_only=True):
-    """The node that replies."""
+    """The status of the node that replies."""
 
     name: str
     version: str
@@ -84,16 +115,21 @@ class Node(Struct, kw_only=True):
     staleness_s: Annotated[
         float | None,
         Meta(
-            description="How long ago it last had applied all that was committed; null: not since it started."
+            description="The number of seconds since the node last had applied all committed changes, or null if "
+            "that has not happened since it started."
         ),
     ]
     trouble: Annotated[
-        str, Meta(description="Such as `disk-hangs` or `cut-off`; empty: it has none.")
+        str,
+        Meta(
+            description="The node's current problem, such as `disk-hangs` or `cut-off`. It is empty if the node "
+            "has no problem."
+        ),
     ]
 
 
 async def describe_cluster(call: HttpCall) -> Cluster:
-    """Returns the members of the cluster and its problems."""
+    """Returns the cluster's members and alarms, and the status of the node that replies."""
     node = call.node
     lags = await member_lags(node)
     members, state = node.members(), node.state

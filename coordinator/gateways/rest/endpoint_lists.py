@@ -31,15 +31,16 @@ _EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,%b"endpoints":[
 
 
 class Filter(Struct, kw_only=True):
-    """Which endpoints a caller can use."""
+    """Parameters that select the endpoints of a service."""
 
-    tag: Annotated[str, Meta(description="Only endpoints with this tag.")] = ""
-    zone: Annotated[str, Meta(description="Only endpoints in this zone.")] = ""
+    tag: Annotated[str, Meta(description="Send only endpoints with this tag.")] = ""
+    zone: Annotated[str, Meta(description="Send only endpoints in this zone.")] = ""
     proxies: (
         Annotated[
             bool,
             Meta(
-                description="Whether the proxies replace the instances; by default they do, except for a proxy."
+                description="Whether to send a service's proxies, if it has any, instead of its instances. By "
+                "default, a caller at the address of a proxy gets the instances, and other callers get the proxies."
             ),
         ]
         | None
@@ -56,7 +57,13 @@ class ServiceQuery(Filter, kw_only=True):
 class PrefixQuery(Filter, kw_only=True):
     """Parameters for following several services."""
 
-    prefix: Annotated[str, Meta(description="What their names begin with; by default, all.")] = ""
+    prefix: Annotated[
+        str,
+        Meta(
+            description="Follow the services whose names begin with this prefix. By default, all services are "
+            "followed."
+        ),
+    ] = ""
 
 
 async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamResponse:
@@ -64,18 +71,19 @@ async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamRespo
 
     Each event `endpoints` has `service`, `revision` and the whole list `endpoints`. An endpoint has `id`, `address`,
     `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`, `state` and `guarded`. A slow caller gets only the
-    newest list. A line comes at least every 2 seconds.
+    newest list. The node sends an event or a ping at least every 2 seconds.
 
-    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off sends its last list, with `"stale": true`,
-    and ends the stream.
+    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends its last list, with
+    `"stale": true`, and ends the stream.
     """
     return await _follow(call, query, check_service_field(query.service), "")
 
 
 async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamResponse:
-    """Like `/endpoints/{service}`, for all services with a prefix. One that vanishes gets an empty list.
+    """Streams endpoints as `/endpoints/{service}` does, but for all services whose names begin with a prefix.
 
-    The event `complete` follows the first list of each service: those that this stream has not named by then are gone.
+    When a service disappears, an empty list is sent for it. The event `complete` is sent once the initial lists of all
+    services have been sent. A service that the stream has not named by then no longer exists.
     """
     return await _follow(call, query, "", check_prefix_field(query.prefix))
 
@@ -83,13 +91,14 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
     wanted = Wanted(service, prefix, query.tag, query.zone, audience_of(call, query.proxies))
     stale = False
-    # A header, because nodes of earlier releases refuse unknown parameters.
+    # This option is a header, because nodes of earlier releases refuse unknown parameters.
     if call.request.headers.get(STALE) == "cut-off":
         stale = await last_lists.catch_up(call.node, call.caller.catalog, call.deadline_s())
     else:
         await catch_up(call)
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
-        # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.
+        # End the stream as soon as this node is stale. The caller keeps its list, so it loses nothing by trying another
+        # node.
         return await send_events(
             call, _events(call, query, follower, stale), for_state=not stale, stale_wait=lambda: 0.0
         )

@@ -40,40 +40,60 @@ _PURPOSES = {each.option: each for each in PURPOSES}
 
 
 class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Rights of a role: either `purpose` and `name`, or `access` to keys."""
+    """A set of rights of a role. It has either `purpose` and `name` for a permission preset, or `access` and keys."""
 
-    purpose: Annotated[str, Meta(description="One of `GET /purposes`.")] = ""
-    name: Annotated[str, Meta(max_length=1024, description="If the purpose takes one.")] = ""
+    purpose: Annotated[
+        str,
+        Meta(description="The name of a purpose (a permission preset) that `GET /purposes` lists."),
+    ] = ""
+    name: Annotated[
+        str,
+        Meta(
+            max_length=1024,
+            description="The argument of the purpose, such as the name of a service, if the purpose takes an "
+            "argument.",
+        ),
+    ] = ""
     access: AccessName | UnsetType = UNSET
     kind: (
         Annotated[
             Literal["key", "prefix", "range"],
-            Meta(description="Only `key`, all that begin with it, or all from it on."),
+            Meta(
+                description="Whether the field `key` is a single key, a prefix, or the first key of a range."
+            ),
         ]
         | UnsetType
     ) = UNSET
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
-    end: Annotated[str, Meta(description="The first key after a range.")] | UnsetType = UNSET
+    end: Annotated[str, Meta(description="The exclusive end of a range of keys.")] | UnsetType = (
+        UNSET
+    )
     end_base64: str | UnsetType = UNSET
 
 
 class PurposeDescription(Struct, kw_only=True):
-    """An option of `coordctl role grant`."""
+    """A purpose, which is a preset of permissions. Each purpose is also an option of `coordctl role grant`."""
 
     purpose: str
-    takes: Annotated[str, Meta(description="What its name is, such as `SERVICE`; empty: none.")]
+    takes: Annotated[
+        str,
+        Meta(
+            description="The kind of argument that the purpose takes, such as `SERVICE`. It is empty if the purpose "
+            "takes no argument."
+        ),
+    ]
     description: str
 
 
 class Purposes(Struct, kw_only=True):
-    """What rights can be granted for."""
+    """The purposes (permission presets) that can be granted to a role."""
 
     purposes: list[PurposeDescription]
 
 
 async def list_purposes(call: HttpCall) -> Purposes:
-    """Returns the purposes for which a role can get rights, as with `coordctl role grant`."""
+    """Lists the purposes (permission presets) that can be granted to a role, as with `coordctl role grant`."""
     call.node.require_user()
     return Purposes(
         purposes=[
@@ -91,7 +111,7 @@ async def grants_of(
     held, grants = _held(permissions), []
     left = dict(held)
     for purpose, name, parts in await _found(held_purposes.recognise(held, layout), slicer):
-        # JSON has no form for a name that is not UTF-8.
+        # JSON can't carry a name that is not UTF-8, so such a purpose is listed as plain permissions.
         if name.isprintable():
             grants.append(Grant(purpose=purpose.option, name=name))
             for keys, access in parts.items():
@@ -114,7 +134,7 @@ async def to_grant(call: HttpCall, role: Role, grant: Grant) -> list[GrantPermis
     if not grant.purpose:
         return [GrantPermission(role.name, _plain(call.node.limits, grant))]
     layout = await _layout(call)
-    # The role may have changed while the members were asked.
+    # Read the role again, because it may have changed while `_layout` waited for the other members.
     held = _held((call.node.state.accounts.role(role.name) or role).permissions)
     wanted = held_purposes.added_to(held, _parts(call.node.limits, grant, layout)[1])
     return [
@@ -125,7 +145,10 @@ async def to_grant(call: HttpCall, role: Role, grant: Grant) -> list[GrantPermis
 
 
 def taken_by(limits: Limits, role: Role, grant: Grant) -> str:
-    """Returns the access to the keys of a grant that it takes from a role; empty: none. Raises RequestError."""
+    """Returns the access that a role loses when a grant replaces its permission for the same keys.
+
+    Returns an empty string if the role loses nothing. Raises RequestError.
+    """
     if grant.purpose:
         return ""
     new = _plain(limits, grant)
@@ -149,7 +172,10 @@ async def to_revoke(call: HttpCall, role: Role, grant: Grant) -> list[RevokePerm
 
 
 async def _layout(call: HttpCall) -> Layout:
-    """Returns where the cluster keeps znodes and Consul's keys. Only the nodes that serve these say so."""
+    """Returns the settings that say where the cluster keeps znodes and Consul's keys.
+
+    All members are asked, because only the nodes that serve these protocols report the settings.
+    """
     members = (await call.node.examine(LAYOUT_TIMEOUT_S)).members
     reports = [each.vitals.settings for each in members if each.vitals]
     return {name: each[name] for each in reports for name in LAYOUT if name in each}
@@ -165,7 +191,7 @@ async def _found(steps: Iterable[ItemT | None], slicer: TimeSlicer) -> list[Item
 
 
 def _keys_of(permission: Permission) -> Keys | None:
-    """Returns the keys of a permission; None: they are a range that is no prefix."""
+    """Returns the key or the prefix of a permission, or None if the permission is for any other range."""
     prefix = permission.end == with_prefix(permission.key).end
     return Keys(permission.key, prefix) if prefix or permission.end is None else None
 

@@ -27,7 +27,7 @@ from coordinator.state.model import Cause, KeyValue, signed_id
 class HistoryQuery(Struct, kw_only=True):
     """Parameters for reading the versions of a key."""
 
-    key: Annotated[bytes, Meta(description="The key: any bytes, percent-encoded.")]
+    key: Annotated[bytes, Meta(description="The key, percent-encoded. It may contain any bytes.")]
     limit: Limit = 100
     next: Next | None = None
     value_limit: ValueLimit | None = None
@@ -35,32 +35,36 @@ class HistoryQuery(Struct, kw_only=True):
 
 
 class Version(Struct, kw_only=True):
-    """A write or a delete of the key."""
+    """One version in the history of a key: a write or a deletion."""
 
     revision: int
     time: str | UnsetType = UNSET
-    author: Annotated[str, Meta(description="The user who made it.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made this change.")] | UnsetType = UNSET
     deleted: bool = False
     cause: (
-        Annotated[str, Meta(description="Why it was deleted, such as `session_expired`.")]
+        Annotated[str, Meta(description="Why the key was deleted, such as `session_expired`.")]
         | UnsetType
     ) = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    truncated: Annotated[bool, Meta(description="The value was cut.")] | UnsetType = UNSET
-    size: Annotated[int, Meta(description="Of the whole value, in bytes.")] = 0
+    truncated: Annotated[bool, Meta(description="True if the value was truncated.")] | UnsetType = (
+        UNSET
+    )
+    size: Annotated[
+        int, Meta(description="The size of the whole value in bytes, before any truncation.")
+    ] = 0
     session: Id | UnsetType = UNSET
 
 
 class History(Struct, kw_only=True):
-    """The versions of a key that are kept, the newest first."""
+    """The retained versions of a key, newest first."""
 
     versions: list[Version]
     next: HasNext | UnsetType = UNSET
 
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> History:
-    """Returns what a key was, who changed it, and when."""
+    """Lists the retained versions of a key, newest first, each with its author and time."""
     selector, before = Selector(one_key(call.node.limits, query.key)), _before(query.next)
     await call.read(local=query.local)
     found, more = list_versions(call.node, selector, before, query.limit)

@@ -27,24 +27,38 @@ from coordinator.net.dead_peers import expect_acknowledgements
 
 
 class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
-    """An instance. docs/reference/keys.md explains its fields, and docs/guides/health.md those of checks."""
+    """An instance to register for as long as the request stays open.
+
+    docs/reference/keys.md explains the instance's fields, and docs/guides/health.md explains the fields of checks.
+    """
 
     ttl_s: Annotated[
         TtlSeconds,
-        Meta(description="How long the instance outlasts its node or a network failure."),
+        Meta(
+            description="How many seconds the instance stays registered if the network or the node that serves "
+            "the request fails."
+        ),
     ] = held_instance.TTL_MS / 1000
     disconnect_grace_s: Annotated[
         float | None,
         Meta(
-            description="How long the instance stays after its request is closed, from 0 to `ttl_s`. Default: 1."
+            description="How many seconds the instance stays registered after its request is closed, from 0 to "
+            "`ttl_s`. Default: 1."
         ),
     ] = None
     state: Annotated[
-        str | None, Meta(description="The first state. A later call of the run keeps the state.")
+        str | None,
+        Meta(
+            description="The initial state of the instance. A later request with the same `run` does not change "
+            "the state."
+        ),
     ] = None
     run: Annotated[
         str | None,
-        Meta(description="Any text that is new with each start of the program, such as a UUID."),
+        Meta(
+            description="Identifies this run of the program. Use any text that is new with each start, such as a "
+            "UUID."
+        ),
     ] = None
 
 
@@ -66,14 +80,14 @@ class HoldApi:
     async def hold(
         self, call: HttpCall, query: Which, body: HeldRegistration
     ) -> web.StreamResponse:
-        """Registers an instance for as long as the request is open, and reports on it in Server-Sent Events.
+        """Registers an instance for as long as the request is open, and streams its status as Server-Sent Events.
 
         When the request fails, ends or is silent for 5 s, send it to the next node. docs/reference/services.md
         describes the events.
         """
         with field_errors():
             instance = instance_of(query, body)
-            instance.definition()  # So that errors name the fields of this body.
+            instance.definition()  # Validate here, so that errors name the fields of this body.
         ttl_ms = ttl_ms_of(call, body.ttl_s)
         if (grace_s := body.disconnect_grace_s) is not None and not 0 <= grace_s <= body.ttl_s:
             raise invalid("disconnect_grace_s", "must be from 0 to ttl_s")

@@ -34,7 +34,7 @@ from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse
 
 CHANGES_SHOWN = 50
 
-Time = Annotated[str, Meta(description="If it is known.")]
+Time = Annotated[str, Meta(description="The time of the change, if it is known.")]
 
 
 class CheckDetails(Struct, kw_only=True):
@@ -42,32 +42,49 @@ class CheckDetails(Struct, kw_only=True):
 
     name: str
     id: Annotated[
-        str, Meta(description="As it was registered; only Consul's differ from the name.")
+        str,
+        Meta(
+            description="The id with which the check was registered. It differs from `name` only for checks that "
+            "were registered through Consul's API."
+        ),
     ]
     kind: str
-    target: Annotated[str, Meta(description="The URL or address that it calls.")] | UnsetType = (
-        UNSET
-    )
+    target: (
+        Annotated[str, Meta(description="The URL or address that the check connects to.")]
+        | UnsetType
+    ) = UNSET
     interval_s: float | UnsetType = UNSET
     state: str
     output: Annotated[
-        str, Meta(description="As it was reported last; of a probe, when its state changed last.")
+        str,
+        Meta(
+            description="The check's last reported output. For a check that the cluster runs itself, this is the "
+            "output at the last change of state."
+        ),
     ]
-    time: Annotated[str, Meta(description="Of that output.")] | UnsetType = UNSET
+    time: (
+        Annotated[str, Meta(description="The time at which `output` was recorded.")] | UnsetType
+    ) = UNSET
 
 
 class InstanceChange(Struct, kw_only=True):
-    """Something that happened to an instance."""
+    """An event in the history of an instance."""
 
     kind: past.Kind
     revision: int
     time: Time | UnsetType = UNSET
     author: str | UnsetType = UNSET
-    cause: Annotated[str, Meta(description="Why it was removed.")] | UnsetType = UNSET
+    cause: Annotated[str, Meta(description="Why the instance was removed.")] | UnsetType = UNSET
     explanation: (
-        Annotated[str, Meta(description="Why its session expired, if this node knows.")] | UnsetType
+        Annotated[str, Meta(description="Why the instance's session expired, if this node knows.")]
+        | UnsetType
     ) = UNSET
-    fields: Annotated[list[str], Meta(description="What was changed.")] | UnsetType = UNSET
+    fields: (
+        Annotated[
+            list[str], Meta(description="The names of the instance's fields that were changed.")
+        ]
+        | UnsetType
+    ) = UNSET
     check: str | UnsetType = UNSET
     check_id: str | UnsetType = UNSET
     state: str | UnsetType = UNSET
@@ -75,25 +92,35 @@ class InstanceChange(Struct, kw_only=True):
 
 
 class InstanceDetails(Struct, kw_only=True):
-    """An instance. If it is removed: as it registered last, in the state `removed` and without checks."""
+    """An instance with its health checks and its recent changes.
+
+    A removed instance is shown as it was last registered, in the state `removed` and without checks.
+    """
 
     instance: Instance
-    key: Annotated[str, Meta(description="That of its definition.")]
-    machine: Annotated[str | None, Meta(description="The address of the machine that it runs on.")]
+    key: Annotated[str, Meta(description="The key that stores the instance's definition.")]
+    machine: Annotated[
+        str | None, Meta(description="The address of the machine that the instance runs on.")
+    ]
     interface: Annotated[
         str | None,
         Meta(
-            description="Which one registered it: `native`, `http`, `consul`, `eureka`, `zookeeper` or `etcd`; null: "
-            "`native` or `http`, and its session is gone."
+            description="The API through which the instance was registered: `native`, `http`, `consul`, `eureka`, "
+            "`zookeeper` or `etcd`. It is null if `native` and `http` can't be told apart because the instance's "
+            "session has ended."
         ),
     ]
     last_healthy: Annotated[
-        bool, Meta(description="Whether it is the only healthy instance of its service.")
+        bool, Meta(description="Whether this is the only healthy instance of its service.")
     ]
     etag: ETag
     checks: list[CheckDetails]
     changes: Annotated[
-        list[InstanceChange], Meta(description="The last 50 since compaction, the newest first.")
+        list[InstanceChange],
+        Meta(
+            description="The instance's last 50 changes, newest first. Changes before the last compaction are "
+            "not included."
+        ),
     ]
 
 
@@ -101,12 +128,15 @@ class InstanceReader:
     """The endpoint for one instance."""
 
     def __init__(self, system: Node) -> None:
-        """`system`: may see the session of every instance."""
+        """`system` must have the right to see the session of every instance."""
         self._system = system
         self.endpoints = (Endpoint("GET", "/services/{service}/{instance}", self.read_instance),)
 
     async def read_instance(self, call: HttpCall, query: Which) -> InstanceDetails:
-        """Returns an instance with its checks and its last changes, also if it was removed since compaction."""
+        """Returns an instance with its health checks and its recent changes.
+
+        A removed instance is returned, too, until its history is compacted.
+        """
         node, catalog = call.node, call.caller.catalog
         service, id = check_service_field(query.service), instances.portable_id(query.instance)
         with field_errors():
@@ -141,10 +171,14 @@ class InstanceReader:
 
 
 def interface_of(system: Node, found: instances.Instance) -> str | None:
-    """Returns `InstanceDetails.interface`. `system`: may see the session of every instance."""
+    """Returns the API that registered an instance, as in `InstanceDetails.interface`.
+
+    `system` must have the right to see every session.
+    """
     if found.interface:
         return found.interface
-    # Our own interfaces write the same definition, but only the HTTP API keeps a session for the program.
+    # The native API and the HTTP API write the same definition. Tell them apart by the session, which only the HTTP API
+    # opens on the program's behalf.
     if found.session and session_with(system, metadata_of(found.service, found.id), found.session):
         return "http"
     lost = found.session and system.state.session(found.session) is None
@@ -171,13 +205,13 @@ def _check(call: HttpCall, instance: instances.Instance, name: str) -> CheckDeta
 def _probe(
     call: HttpCall, instance: instances.Instance, fields: Mapping[str, Any]
 ) -> tuple[str | UnsetType, float | UnsetType]:
-    """Returns what a check calls, and how often."""
+    """Returns the URL or address that a check connects to, and the check's interval in seconds."""
     try:
         check = parse_check(
             fields, instance.address, instance.port, call.node.limits.check_interval_ms_min
         )
     except InvalidCheck:
-        # Its result says so.
+        # The check's result already reports that its definition is invalid.
         return UNSET, UNSET
     if (target := check.target) is None:
         return UNSET, UNSET

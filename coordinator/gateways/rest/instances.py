@@ -29,29 +29,32 @@ STATUSES = ("starting", "passing", "warning", "critical", "draining", "maintenan
 
 
 class Which(Struct, kw_only=True):
-    """An instance."""
+    """The path parameters that name an instance."""
 
     service: str
     instance: str
 
 
 class PortDefinition(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A further port."""
+    """An additional, named port of an instance."""
 
     port: int
     protocol: str = ""
 
 
 class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
-    """An instance. docs/reference/keys.md explains its fields, and docs/guides/health.md those of checks."""
+    """An instance to register.
+
+    docs/reference/keys.md explains the instance's fields, and docs/guides/health.md explains the fields of checks.
+    """
 
     address: str
     port: int
     ttl_s: Annotated[
         TtlSeconds,
-        Meta(description="The instance is removed after this time without a keep-alive."),
+        Meta(description="The instance is removed after this many seconds without a keep-alive."),
     ] = 30.0
-    # Encoders write null for what was never set, such as a nil map in Go.
+    # These fields accept null, because JSON encoders write it for unset values, such as a nil map in Go.
     ports: dict[str, int | PortDefinition] | None = None
     metadata: dict[str, str] | None = None
     tags: list[str] | None = None
@@ -59,13 +62,14 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
     zone: str | None = None
     version: str | None = None
     checks: Annotated[
-        dict[str, dict[str, Any]] | None, Meta(description="Health checks, by name.")
+        dict[str, dict[str, Any]] | None,
+        Meta(description="Maps the name of each health check to its definition."),
     ] = None
     state: Annotated[
         str | None,
         Meta(
-            description="Replaces the present state. Without it, the state that an operator has set stays, unless "
-            "address, port or version have changed."
+            description="The new state of the instance. If the field is omitted, a state that an operator has set is "
+            "kept, unless the address, port or version has changed."
         ),
     ] = None
     note: Annotated[str | None, Meta(description="The reason for the state.")] = None
@@ -84,9 +88,9 @@ def may_change(node: UserNode, query: Which) -> None:
 
 
 async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Registered]:
-    """Registers an instance, or keeps it alive if it is registered like this already.
+    """Registers an instance, or keeps it alive if it is already registered with the same fields.
 
-    A program may therefore just repeat this request, more often than its TTL.
+    A program may therefore stay registered by repeating this request at intervals shorter than the TTL.
     """
     with field_errors():
         instance = instance_of(query, body)
@@ -96,7 +100,8 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     node, ttl_ms, keep_state = call.node, ttl_ms_of(call, body.ttl_s), body.state is None
     revision = session = 0
     metadata = instance_sessions.metadata_of(instance.service, instance.id)
-    # A successor gets a session of its own, so that its predecessor can't remove it.
+    # A new process that takes over the instance's id gets a session of its own, so that the old process can't remove
+    # the instance.
     if found is not None and not is_successor(found.value, definition):
         revision = found.mod_revision
         session = await instance_sessions.renew(
@@ -119,7 +124,7 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
 
 
 def instance_of(query: Which, body: Registration) -> registration.Registration:
-    """Returns the instance of a request. Raises RequestError or FieldError."""
+    """Converts a request to the catalog's form of a registration. Raises RequestError or FieldError."""
     ports = {
         name: registration.Port(_unsigned(f"ports[{name}]", port))
         if isinstance(port, int)
@@ -144,7 +149,7 @@ def instance_of(query: Which, body: Registration) -> registration.Registration:
 
 
 def _unsigned(field: str, number: int) -> int:
-    """Returns a number that the native API could carry, too; the catalog checks it further."""
+    """Returns a number after checking that it fits the native API's uint32. The catalog validates it further."""
     if not 0 <= number < 1 << 32:
         raise invalid(field, f"{number} is out of range")
     return number
@@ -159,14 +164,14 @@ def _status(word: str) -> str:
 async def _find(call: HttpCall, key: bytes) -> KeyValue | None:
     """Returns the definition of an instance."""
     if (found := call.node.state.get(key)) is None:
-        # This member may not have applied yet what the program wrote through another one.
+        # This member may not have applied yet what the program wrote through another member.
         await call.read()
         found = call.node.state.get(key)
     return found
 
 
 async def keep_alive(call: HttpCall, query: Which) -> Alive:
-    """Keeps an instance registered for its full TTL. After status 404, it has to be registered again."""
+    """Restarts the TTL of an instance. If the reply has status 404, the instance must be registered again."""
     with field_errors():
         found = await _find(call, definition_key(query.service, query.instance))
     if found is None or not found.session:
@@ -183,32 +188,36 @@ class StateChange(Struct, kw_only=True, forbid_unknown_fields=True):
 
     state: Annotated[
         str,
-        Meta(description="`up`, `draining`, `maintenance`, or another of docs/reference/keys.md."),
+        Meta(
+            description="The new state: `up`, `draining`, `maintenance`, or another state that "
+            "docs/reference/keys.md lists."
+        ),
     ]
     reason: str = ""
 
 
 class Changed(Struct, kw_only=True):
-    """The result of a change."""
+    """The result of changing or removing an instance."""
 
     revision: int
 
 
 class WhoseInstance(Which, kw_only=True):
-    """An instance, and who changes it."""
+    """Parameters for changing or removing an instance."""
 
     session: (
         Annotated[
             Id,
             Meta(
-                description="For the program itself: only change its own instance, not a successor's."
+                description="Change the instance only if this session owns it. A program passes its own session, so "
+                "that it can't affect a newer process with the same instance id."
             ),
         ]
         | None
     ) = None
 
     def owner(self) -> int:
-        """Returns the session that must own the instance; 0: any. Raises RequestError."""
+        """Returns the session that must own the instance, or 0 if any session may own it. Raises RequestError."""
         return 0 if self.session is None else session_of(self.session)
 
 

@@ -1,4 +1,4 @@
-"""Keys as resources: the body is the value, and the entity tag is the revision of its last write."""
+"""The HTTP endpoints for single keys. The body is the key's value, and the entity tag is its last revision."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ class Read(Struct, kw_only=True):
 async def read_key(call: HttpCall, query: Read) -> web.Response:
     """Returns the value of a key.
 
-    With `wait`, it is returned when it is newer than the one in If-None-Match, or once the key exists.
+    With `wait`, the request waits until the key's revision differs from the revision in `If-None-Match`. Without that
+    header, it waits until the key exists.
     """
     conditions = Conditions.of(call.request)
     key = one_key(call.node.limits, query.name)
@@ -77,14 +78,17 @@ def _find(call: HttpCall, key: bytes, revision: int) -> KeyValue | None:
 
 
 def _is_old(found: KeyValue | None, conditions: Conditions) -> bool:
-    """Returns whether the client has seen this value. One that names no revision waits until the key exists."""
+    """Returns whether a long poll must keep waiting, because the client already knows this version of the key.
+
+    A client that names no revision waits until the key exists.
+    """
     if found is None:
         return conditions.none_match is None or conditions.known(0)
     return conditions.known(found.mod_revision)
 
 
 async def _wait(call: HttpCall, key: bytes, conditions: Conditions, wait_s: int) -> KeyValue | None:
-    """Returns the value once it is new, or the old one after this time."""
+    """Waits up to `wait_s` seconds for a version that the client does not know, and returns the current version."""
 
     async def is_news(revision: int) -> bool:
         return not _is_old(_find(call, key, 0), conditions)
@@ -102,7 +106,7 @@ def _describe(kv: KeyValue) -> dict[str, str]:
         "X-Coordinator-Created": str(kv.create_revision),
         "X-Coordinator-Version": str(kv.version),
         "X-Coordinator-Session": str(signed_id(kv.session)) if kv.session else "",
-        # Names from certificates may contain anything.
+        # Escape the author, because a user name from a certificate may contain any character.
         "X-Coordinator-Author": quote(author or "", safe=" @/:,=+!$&'()*;"),
         "X-Coordinator-Time": time or "",
     }

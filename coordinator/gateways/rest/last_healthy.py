@@ -1,4 +1,4 @@
-"""Finds out whether taking instances out of service would leave their services without a healthy one."""
+"""Finds out whether taking instances out of service would leave their services without a healthy instance."""
 
 from __future__ import annotations
 
@@ -37,18 +37,18 @@ async def _other_healthy(
 
 
 class Impact(NamedTuple):
-    """What it would mean to drain or remove some instances."""
+    """The effect that draining or removing some instances would have on their services."""
 
     stranded: list[str]
     """The services that would lose their last healthy instance."""
     remaining: list[Instance]
-    """One instance that stays healthy, for each other service that would lose a healthy one."""
+    """For each affected service that is not in `stranded`, one instance that would stay healthy."""
     etag: str
-    """It changes with the instances' registrations and own states, and with `stranded`."""
+    """An entity tag that changes with the instances' registrations and own states, and with `stranded`."""
 
 
 async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
-    """Returns what it would mean to drain or remove these instances."""
+    """Returns the effect that draining or removing these instances would have on their services."""
     stranded, remaining, slicer = [], [], TimeSlicer(call.node.user)
     healthy, facts = dict[str, set[str]](), []
     for each in instances:
@@ -67,7 +67,8 @@ async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
 async def _conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare, ...]:
     """Checks `If-Match` for an instance, and returns the comparisons for its transaction. Raises RequestError.
 
-    They include an instance that stays healthy, so that of two operators who drain the last two, one gets a warning.
+    The comparisons also cover another instance that stays healthy. So if two operators drain the last two healthy
+    instances at the same time, one of the requests fails.
     """
     conditions, catalog = Conditions.of(call.request), call.caller.catalog
     if conditions.match is None:
@@ -90,7 +91,8 @@ async def write_if_match(
 ) -> T:
     """Calls `write` with the comparisons that enforce `If-Match` for an instance. Raises RequestError.
 
-    The comparisons can fail although the client's condition still holds, so that is checked again after a race.
+    The comparisons can fail although the client's condition still holds, so after such a failure the condition is
+    checked again and the write is retried.
     """
     for _ in range(ATTEMPTS_MAX):
         conditions = await _conditions_for(call, service, id)

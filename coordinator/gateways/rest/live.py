@@ -1,6 +1,6 @@
 """Streams the cluster's statistics once a second, and elections as they happen.
 
-A node collects them once for all its clients.
+A node collects the statistics once for all its clients.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from coordinator.node.messages import Figures
 
 SAMPLE_S = 1.0
 LOOK_S = 0.1
-"""How often to look for the first leader."""
+"""How often a starting node checks whether it knows a leader yet."""
 UNASKED_SAMPLES_MAX = 10
-"""While nobody follows the figures and nothing changes, this many samples in a row repeat the members' replies."""
+"""How many samples in a row may reuse the members' last replies while no client listens and nothing changes."""
 REPLY_S = 0.25
-"""How long other members may take to send their figures."""
+"""How long other members may take to send their statistics."""
 SAMPLES_KEPT = 300
 ELECTIONS_KEPT = 20
 EVENTS_KEPT = 10
-"""Events for a client that is not waiting for the next one at the moment."""
+"""The number of recent events that are buffered for clients that are still receiving an earlier event."""
 
 
 class Latency(Struct, kw_only=True):
@@ -44,7 +44,7 @@ class Latency(Struct, kw_only=True):
 
 
 class LiveMember(Struct, kw_only=True):
-    """A member; a figure is null if the member does not reply."""
+    """The statistics of one member. The optional fields are null if the member does not reply."""
 
     name: str
     role: Role
@@ -57,7 +57,7 @@ class LiveMember(Struct, kw_only=True):
 
 
 class Sample(Struct, kw_only=True):
-    """The cluster at one moment."""
+    """The statistics of the cluster at one moment."""
 
     time: str
     term: int
@@ -65,8 +65,15 @@ class Sample(Struct, kw_only=True):
     revision: int
     keys: int
     sessions: int
-    commits_per_s: Annotated[float, Meta(description="New revisions since the last sample.")]
-    latency_ms: Annotated[Latency | None, Meta(description="null: there were no writes.")]
+    commits_per_s: Annotated[
+        float, Meta(description="The number of new revisions per second since the previous sample.")
+    ]
+    latency_ms: Annotated[
+        Latency | None,
+        Meta(
+            description="The latency of the writes since the previous sample, or null if there were no writes."
+        ),
+    ]
     members: list[LiveMember]
 
 
@@ -75,18 +82,23 @@ class Election(Struct, kw_only=True):
 
     time: str
     term: int
-    leader: Annotated[str, Meta(description="Empty: the cluster has lost its leader.")]
+    leader: Annotated[
+        str,
+        Meta(
+            description="The name of the new leader. It is empty if the cluster has lost its leader."
+        ),
+    ]
 
 
 class Past(Struct, kw_only=True):
-    """What the node has collected, the oldest first."""
+    """The recent samples and elections, oldest first."""
 
     samples: list[Sample]
     elections: list[Election]
 
 
 class LiveFigures:
-    """Collects samples, and sends them to all who are interested."""
+    """Collects samples, and sends them to all clients of the stream."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -103,7 +115,7 @@ class LiveFigures:
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
-        """The endpoint for clients."""
+        """The HTTP endpoints that this object serves."""
         return (
             Endpoint(
                 "GET", "/cluster/live", self.follow, about_node=True, media_types=(EVENT_STREAM,)
@@ -111,9 +123,10 @@ class LiveFigures:
         )
 
     async def follow(self, call: HttpCall) -> web.StreamResponse:
-        """Reports the figures of all members each second, and elections, as Server-Sent Events.
+        """Streams the statistics of all members once a second, and elections as they happen, as Server-Sent Events.
 
-        First comes an event `start` with those of the last minutes, then `sample` and `election`.
+        The first event, `start`, has the samples of the last five minutes and the recent elections. `sample` and
+        `election` events follow.
         """
         self._followers += 1
         try:
@@ -133,9 +146,9 @@ class LiveFigures:
                 yield b"".join(list(self._events)[-missed:])
 
     async def run(self) -> None:
-        """Collects until it is cancelled."""
+        """Collects samples and elections until the task is cancelled."""
         while self._node.consensus_status.leader is None and not self._node.freshness.is_stale():
-            # Until then, the node reads what it has on disk.
+            # Take no samples yet, because the node is still loading its state from disk.
             await asyncio.sleep(LOOK_S)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._take_samples())
@@ -231,11 +244,15 @@ def _describe(member: MemberStatus, figures: Figures | None, commit_index: int) 
 def latency_of(
     before: Mapping[int, Sequence[int]], after: Mapping[int, Sequence[int]]
 ) -> Latency | None:
-    """Returns how long the writes between two samples took. Each has the classes of `SHORT_S` by member."""
+    """Returns the latency of the writes between two samples.
+
+    `before` and `after` map each member to its histogram of write durations, with the buckets `SHORT_S`.
+    """
     counts = [0] * (len(SHORT_S) + 1)
     for member, total in after.items():
         earlier = before.get(member)
-        # One that has just started to reply would report all its writes, and one that restarted begins again.
+        # Skip a member that is missing in the earlier sample, because all its past writes would count. Also skip a
+        # member whose counters were reset by a restart.
         if earlier is None or len(total) != len(counts) or sum(earlier) > sum(total):
             continue
         for place, count in enumerate(total):
@@ -246,7 +263,7 @@ def latency_of(
 
 
 def _percentile(counts: Sequence[int], share: float) -> float:
-    """Returns the duration in milliseconds below which this share lies, supposing that classes are filled evenly."""
+    """Returns the quantile `share` of a histogram in milliseconds, interpolating linearly within a bucket."""
     wanted, low = share * sum(counts), 0.0
     for count, high in zip(counts, (*SHORT_S, SHORT_S[-1]), strict=True):
         if count and wanted <= count:

@@ -5,7 +5,7 @@
 | native | see docs/reference/keys.md |
 | etcd | `<name>/<its lease in hexadecimal digits>`; a candidate has a value |
 | zookeeper | a sequential znode, named as by the recipes of Curator or kazoo |
-| consul | the key that it has acquired; those who wait have none |
+| consul | the key that the holder has acquired; waiters have no key |
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ _NATIVE_KINDS: dict[bytes, Kind] = {b"lock": "lock", b"election": "election"}
 _ZNODE = re.compile(rb"(lock-|latch-|__READ__|__WRIT__|__r?lock__)-?[0-9]{10}\Z")
 _ZNODE_READERS = (b"__READ__", b"__rlock__")
 _ZNODE_END_BYTES = 24
-"""The end of a key in which `_ZNODE` can match."""
+"""The number of bytes at the end of a key that are searched for `_ZNODE`."""
 
 
 class Queue(NamedTuple):
-    """The contenders for one thing."""
+    """Identifies the queue of contenders for one lock, semaphore or election."""
 
     path: bytes
-    """What their keys begin with; for Consul, the one key."""
+    """The common prefix of the contenders' keys. For Consul, this is the lock's only key."""
     interface: Interface
     kind: Kind
 
@@ -44,7 +44,7 @@ class Queue(NamedTuple):
 
     @property
     def name(self) -> bytes:
-        """What programs call it; the path, where that depends on a prefix of their interface."""
+        """The name of a native lock. For other interfaces this is the path, which may include a configured prefix."""
         if self.interface == "native":
             return self.path.split(b"/")[2]
         return self.path if self.interface == "consul" else self.path[:-1]
@@ -59,7 +59,7 @@ class Place(NamedTuple):
 
 
 def queue_of(kv: KeyValue) -> Queue | None:
-    """Returns the queue in which a key is a contender; None: it is none."""
+    """Returns the queue in which a key is a contender, or None if the key is not a contender."""
     if not kv.session:
         return None
     if kv.lock_index:
@@ -80,8 +80,9 @@ def queue_of(kv: KeyValue) -> Queue | None:
 
 
 def places(queue: Queue, kvs: Iterable[KeyValue]) -> Iterator[Place]:
-    """Yields the contenders in their order. `kvs`: all of `queue.keys`, at one revision."""
-    # In the other recipes, every key of the prefix holds up later ones, whoever wrote it.
+    """Yields the contenders in their order. `kvs` must be all keys in `queue.keys`, read at one revision."""
+    # Ignore unrelated keys only for ZooKeeper and Consul. In native and etcd locks, every key under the prefix blocks
+    # later contenders, whoever wrote it.
     if queue.interface in ("zookeeper", "consul"):
         kvs = (kv for kv in kvs if queue_of(kv) == queue)
     behind_writer = False

@@ -24,11 +24,11 @@ from coordinator.state.results import RangeResult
 from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
-"""Sessions that are taken from the state at a time."""
+"""The number of sessions that are read from the state at a time."""
 KEYS_MAX = 10_000
-"""The keys of one session, or of one lock, that are read at once."""
+"""A session or a lock with more keys than this is skipped, and the reply is marked as incomplete."""
 SEARCHED_KEYS_MAX = 500_000
-"""The keys of all sessions among which one request looks for locks."""
+"""The maximum number of session keys that one request searches for locks."""
 VALUE_SIZE_BYTES_MAX = 256
 
 
@@ -37,13 +37,22 @@ class LocksQuery(Struct, kw_only=True):
 
     search: Search = ""
     text: Search = ""
-    path: Annotated[str, Meta(description="Only the one with this `path`.")] = ""
+    path: Annotated[str, Meta(description="Return only the lock with this `path`.")] = ""
     session: (
-        Annotated[Id, Meta(description="Only those of this session, and only its contenders.")]
+        Annotated[
+            Id,
+            Meta(
+                description="Return only the locks that this session holds or waits for, and only this session's "
+                "contenders."
+            ),
+        ]
         | None
     ) = None
     contenders: Annotated[
-        int, Meta(ge=0, le=1000, description="Return at most this many for each lock.")
+        int,
+        Meta(
+            ge=0, le=1000, description="The maximum number of contenders to return for each lock."
+        ),
     ] = 10
     limit: Limit = 100
     next: Next | None = None
@@ -54,29 +63,51 @@ class LocksQuery(Struct, kw_only=True):
 
 
 class Contender(Struct, kw_only=True):
-    """A program that holds a lock or leads, or waits for that."""
+    """A program that holds or waits for a lock, a semaphore, or the leadership in an election."""
 
     holds: bool
-    shared: Annotated[bool, Meta(description="Whether it is a reader.")]
+    shared: Annotated[
+        bool, Meta(description="Whether the contender holds or wants a shared (read) lock.")
+    ]
     value: Annotated[
-        str, Meta(description="How it describes itself, or what it proclaims; the first 256 bytes.")
+        str,
+        Meta(
+            description="The first 256 bytes of the contender's value, which describes the program or is the "
+            "value that a candidate proclaims."
+        ),
     ]
     session: Id | None
-    created: Annotated[int, Meta(description="The revision that created its key.")]
-    time: Annotated[str, Meta(description="When its key was written last.")] | UnsetType = UNSET
+    created: Annotated[int, Meta(description="The revision that created the contender's key.")]
+    time: (
+        Annotated[str, Meta(description="The time of the last write to the contender's key.")]
+        | UnsetType
+    ) = UNSET
     author: str | UnsetType = UNSET
 
 
 class Lock(Struct, kw_only=True):
-    """A lock, a semaphore or an election. Texts are for people: bytes that are not UTF-8 are escaped."""
+    """A lock, a semaphore or an election. Its strings are for display, so bytes that are not UTF-8 are escaped."""
 
     name: str
-    path: Annotated[str, Meta(description="What its keys begin with.")]
+    path: Annotated[
+        str,
+        Meta(
+            description="The common prefix of the lock's keys. For a Consul lock, this is the lock's only key."
+        ),
+    ]
     kind: lock_queues.Kind
     interface: lock_queues.Interface
     holders: int
-    waiting: Annotated[int | None, Meta(description="null: not known, as with Consul's locks.")]
-    contenders: Annotated[list[Contender], Meta(description="Holders first, then the queue.")]
+    waiting: Annotated[
+        int | None,
+        Meta(
+            description="The number of waiting contenders. It is null for a Consul lock, whose waiters are unknown."
+        ),
+    ]
+    contenders: Annotated[
+        list[Contender],
+        Meta(description="The lock's holders, followed by its waiters in queue order."),
+    ]
 
 
 class Locks(Struct, kw_only=True):
@@ -86,8 +117,8 @@ class Locks(Struct, kw_only=True):
     incomplete: Annotated[
         bool,
         Meta(
-            description="Some may be missing: a session or a lock has more than 10,000 keys, or all sessions "
-            "have more than 500,000."
+            description="True if locks may be missing from the list, because a session or a lock has more than "
+            "10,000 keys, or all sessions together have more than 500,000."
         ),
     ]
     next: HasNext | UnsetType = UNSET
@@ -97,7 +128,7 @@ class LockReader:
     """The endpoint for locks."""
 
     def __init__(self, system: Node) -> None:
-        """`system`: may see all sessions."""
+        """`system` must have the right to see all sessions."""
         self._system = system
         self.endpoints = (Endpoint("GET", "/locks", self.list_locks),)
 
@@ -105,7 +136,7 @@ class LockReader:
         """Returns locks, semaphores and elections with their contenders, a page at a time.
 
         `search` looks in paths. `text` also looks in kinds, and in the returned holders' values, sessions and authors.
-        Those of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
+        The locks of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
         """
         node, after = call.node, position_of(query.next)
         node.require_user()
@@ -120,7 +151,8 @@ class LockReader:
             read = Range(queues[path].keys, limit=KEYS_MAX)
             if path <= after or not query.matches(path) or node.rights.missing(read) is not None:
                 continue
-            # Read again, and at once: who holds a lock follows only from all its keys at one revision.
+            # Read the lock's keys again in a single read, because the holders can be determined only from all keys at
+            # one revision.
             found = node.state.range(read)
             assert isinstance(found, RangeResult)
             reply.incomplete |= found.more
@@ -151,7 +183,7 @@ class LockReader:
                 incomplete = True
                 continue
             left -= count
-            # Most keys of sessions are those of instances.
+            # Skip the keys of service instances, which make up most keys of sessions.
             keys = (key for key in state.session_keys(id) if not key.startswith(instances.ROOT))
             for kv in map(state.get, keys):
                 if kv is not None and (queue := lock_queues.queue_of(kv)) is not None:

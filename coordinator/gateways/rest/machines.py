@@ -31,9 +31,9 @@ from coordinator_common.service_rules import OPERATORS_STATUSES
 
 
 class WhichMachine(Struct, kw_only=True):
-    """A machine."""
+    """The path parameter that names a machine."""
 
-    machine: Annotated[str, Meta(description="Its address, or a name.")]
+    machine: Annotated[str, Meta(description="The machine's address, or one of its names.")]
 
 
 class MachineQuery(WhichMachine, kw_only=True):
@@ -48,25 +48,43 @@ class MachineInstance(Instance, kw_only=True):
     """An instance on a machine."""
 
     service: str
-    interface: Annotated[str, Meta(description="Which one registered it.")]
+    interface: Annotated[
+        str, Meta(description="The API through which the instance was registered.")
+    ]
 
 
 class Machine(Struct, kw_only=True):
-    """A machine with its instances, by service."""
+    """A machine with its instances, which are ordered by service by default."""
 
     address: str
     names: list[str]
-    count: Annotated[int, Meta(description="The number of its instances, on all pages.")]
-    in_service: Annotated[
-        int, Meta(description="How many are neither draining nor in maintenance.")
+    count: Annotated[
+        int, Meta(description="The number of the machine's instances on all pages together.")
     ]
-    drained: Annotated[int, Meta(description="How many were drained with the machine.")]
-    may_drain: Annotated[bool, Meta(description="Whether the user may write the state of any.")]
+    in_service: Annotated[
+        int,
+        Meta(
+            description="The number of the machine's instances that are neither draining nor in maintenance."
+        ),
+    ]
+    drained: Annotated[
+        int,
+        Meta(
+            description="The number of instances that are draining because the whole machine was drained."
+        ),
+    ]
+    may_drain: Annotated[
+        bool,
+        Meta(
+            description="Whether the user may write the state of at least one of the machine's instances."
+        ),
+    ]
     may_drain_all: Annotated[
         bool, Meta(description="Whether the user may drain every instance that is in service.")
     ]
     last_healthy_of: Annotated[
-        list[str], Meta(description="The services whose only healthy instances run on it.")
+        list[str],
+        Meta(description="The services whose only healthy instances run on this machine."),
     ]
     etag: ETag
     partial: Partial
@@ -76,43 +94,61 @@ class Machine(Struct, kw_only=True):
 
 
 class Undrain(Struct, kw_only=True, forbid_unknown_fields=True):
-    """How to end the drain of a machine."""
+    """The options for ending the drain of a machine."""
 
     visible_only: Annotated[
-        bool, Meta(description="Succeed although it may run services that the user may not see.")
+        bool,
+        Meta(
+            description="Report success even if the machine may also run services that the caller may not see, "
+            "and that are therefore left unchanged."
+        ),
     ] = False
 
 
 class Drain(Undrain, kw_only=True):
-    """How to drain a machine."""
+    """The options for draining a machine."""
 
     reason: Annotated[str, Meta(max_length=machines.REASON_LENGTH_MAX)] = ""
 
 
 class DrainedInstance(Struct, kw_only=True):
-    """What became of an instance."""
+    """The result of a drain or an undrain for one instance."""
 
     service: str
     id: str
     outcome: machines.Outcome
-    state: Annotated[str, Meta(description="Afterwards, without its health checks.")]
-    error: Annotated[str, Meta(description="Why it failed.")] | UnsetType = UNSET
+    state: Annotated[
+        str,
+        Meta(description="The instance's own state after the request, ignoring its health checks."),
+    ]
+    error: (
+        Annotated[str, Meta(description="Why the instance's state could not be changed.")]
+        | UnsetType
+    ) = UNSET
 
 
 class Drained(Struct, kw_only=True):
-    """The result of a drain, or of its end."""
+    """The result of draining or undraining a machine."""
 
     address: str
     instances: list[DrainedInstance]
     display_names: DisplayNames | UnsetType = UNSET
-    error: Annotated[str, Meta(description="With status 409: what is left.")] | UnsetType = UNSET
+    error: (
+        Annotated[
+            str,
+            Meta(
+                description="Describes what the request could not do. Only a reply with status 409 has this field."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class MachineApi:
-    """The endpoints."""
+    """The endpoints that show, drain and undrain a machine."""
 
     def __init__(self, system: Node) -> None:
-        """`system`: may see the session of every instance."""
+        """`system` must have the right to see the session of every instance."""
         self._system = system
         self.endpoints = (
             Endpoint("GET", "/machines/{machine}", self.read_machine),
@@ -192,12 +228,18 @@ async def _find(call: HttpCall, query: WhichMachine) -> machines.Machine:
 
 
 async def drain_machine(call: HttpCall, query: WhichMachine, body: Drain) -> Reply[Drained]:
-    """Sets all instances on a machine to `draining`, unless they are so or in maintenance. It is safe to repeat."""
+    """Sets all instances on a machine to `draining`.
+
+    Instances that are already draining or in maintenance are left unchanged. The request is safe to repeat.
+    """
     return await _drain(call, query, body, off=False, reason=body.reason)
 
 
 async def undrain_machine(call: HttpCall, query: WhichMachine, body: Undrain) -> Reply[Drained]:
-    """Returns the instances that were drained with a machine to their former states. It is safe to repeat."""
+    """Ends the drain of a machine, and restores the former states of the instances that the drain changed.
+
+    The request is safe to repeat.
+    """
     return await _drain(call, query, body, off=True, reason="")
 
 

@@ -1,4 +1,4 @@
-"""Tables of all services and of all machines, which the node filters and sorts: a client reads only one page."""
+"""Tables of all services and of all machines. The node filters and sorts them, so a client needs only one page."""
 
 from __future__ import annotations
 
@@ -27,23 +27,32 @@ from coordinator_common.service_rules import OPERATORS_STATUSES
 
 VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128
-"""Of a tag in a row. Longer ones are not counted."""
+"""The maximum length of a tag in a row. Longer tags are not counted."""
 
 Health = Literal["dead", "down", "degraded", "reduced", "drained", "empty", "healthy"]
-"""In the order in which they need attention."""
+"""The possible values of a row's health, the most urgent first."""
 _HEALTHS = get_args(Health)
 
-Partial = Annotated[bool, Meta(description="Whether the user may not see all services.")]
+Partial = Annotated[
+    bool,
+    Meta(
+        description="True if the caller lacks the right to see all services, so that the reply may be incomplete."
+    ),
+]
 Counts = Annotated[
     dict[str, int],
-    Meta(description="The 8 most frequent ones, each with its number of instances."),
+    Meta(
+        description="The row's 8 most frequent values of this field, each with its number of instances."
+    ),
 ]
 
 
 class Row(Struct, kw_only=True):
-    """A service or a machine. docs/reference/machines.md explains its health."""
+    """A table row that summarises a service or a machine. docs/reference/machines.md explains the field `health`."""
 
-    name: Annotated[str, Meta(description="Of a machine: its address.")]
+    name: Annotated[
+        str, Meta(description="The name of the service, or the address of the machine.")
+    ]
     health: Health
     instances: int
     healthy: int
@@ -52,36 +61,59 @@ class Row(Struct, kw_only=True):
     versions: Counts | UnsetType = UNSET
     tags: Counts | UnsetType = UNSET
     services: Counts | UnsetType = UNSET
-    names: Annotated[list[str], Meta(description="Those of a machine.")] | UnsetType = UNSET
+    names: (
+        Annotated[
+            list[str],
+            Meta(description="The names of the machine. Rows of services don't have this field."),
+        ]
+        | UnsetType
+    ) = UNSET
     more: Annotated[
-        dict[str, int], Meta(description="How many further versions, tags or services it has.")
+        dict[str, int],
+        Meta(
+            description="The number of values that were left out of each of the fields `versions`, `tags` and "
+            "`services`."
+        ),
     ] = {}
 
 
 class TableQuery(Struct, kw_only=True):
-    """Which rows, and in which order."""
+    """Parameters for filtering and sorting a table."""
 
     search: Search = ""
     text: Search = ""
     health: Health | None = None
-    tag: Annotated[str, Meta(description="Only services with an instance that has this tag.")] = ""
+    tag: Annotated[
+        str, Meta(description="Return only rows with an instance that has this tag.")
+    ] = ""
     interface: Annotated[
-        str, Meta(description="Only services with an instance of this interface, such as `consul`.")
+        str,
+        Meta(
+            description="Return only rows with an instance that was registered through this API, such as "
+            "`consul`."
+        ),
     ] = ""
     sort: Literal["health", "name", "instances", "versions"] = "health"
     reverse: bool = False
-    limit: Annotated[int, Meta(ge=1, le=200, description="Return at most this many.")] = 50
+    limit: Annotated[
+        int, Meta(ge=1, le=200, description="The maximum number of rows on a page.")
+    ] = 50
     next: Next | None = None
 
 
 class Table(Struct, kw_only=True):
-    """One page of rows. Only `matching` of the numbers depends on the filters."""
+    """One page of a table. `matching` counts the rows that pass the filters; the other counts cover all rows."""
 
     rows: list[Row]
     matching: int
-    healths: Annotated[dict[str, int], Meta(description="The number of rows with each health.")]
+    healths: Annotated[
+        dict[str, int], Meta(description="The number of rows for each value of `health`.")
+    ]
     interfaces: Annotated[
-        dict[str, int], Meta(description="The number of rows with each interface.")
+        dict[str, int],
+        Meta(
+            description="For each API, the number of rows with an instance that was registered through that API."
+        ),
     ]
     tags: Annotated[
         dict[str, int],
@@ -93,7 +125,7 @@ class Table(Struct, kw_only=True):
 
 
 class _Entry(NamedTuple):
-    """A row, with all that it is filtered and sorted by."""
+    """A row, with the values that it is filtered and sorted by."""
 
     row: Row
     order: tuple[int, bytes, str]
@@ -124,23 +156,24 @@ def _health(states: Counter[str], *, of_machine: bool) -> Health:
 
 
 class Tables:
-    """The endpoints."""
+    """The endpoints for the table of services and the table of machines."""
 
     def __init__(self, system: User) -> None:
-        """`system`: may see all services, and the session of every instance."""
+        """`system` must have the right to see all services, and the session of every instance."""
         self._system = system
         self._services: dict[str, tuple[int, _Entry]] = {}
-        """With the revision of each. Whoever may see a service sees the same row."""
+        """Caches each service's revision and row. All users share the cache, as a row does not depend on the user."""
         self.endpoints = (
             Endpoint("GET", "/overview/services", self.list_service_rows),
             Endpoint("GET", "/machines", self.list_machines),
         )
 
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
-        """Returns a table of the services, by default those first that need attention.
+        """Returns a table of the services. By default, the services that need attention come first.
 
         `search` looks in names, and in the versions and tags of the rows. `text` also looks in health, states and
-        interfaces. Services that have lost all their instances are `dead` if those failed, and otherwise `empty`.
+        interfaces. Services that have lost all their instances are `dead` if the instances failed, and otherwise
+        `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -163,7 +196,7 @@ class Tables:
         return await _table(call, query, start, entries)
 
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
-        """Returns a table of the machines, by default those first that need attention.
+        """Returns a table of the machines. By default, the machines that need attention come first.
 
         `search` looks in addresses, names and services. `text` also looks in health, states and interfaces.
         """
@@ -181,7 +214,7 @@ class Tables:
         slicer: TimeSlicer,
         names: list[str] | None = None,
     ) -> _Entry:
-        """`names`: those of a machine; None: it is a service."""
+        """Builds the row of a machine or a service. `names` are the machine's names, and None for a service."""
         states, interfaces, versions, tags, services = (Counter[str]() for _ in range(5))
         spelled = set[str]()
         for instance in instances:
@@ -224,7 +257,7 @@ class Tables:
 
 
 def _terms(row: Row) -> Iterator[str]:
-    """Yields the health, the states and the interfaces of a row, also as the dashboard words them."""
+    """Yields the search terms of a row: its health, states and interfaces, and the dashboard's phrases for them."""
     yield from (row.health, *row.states, *row.interfaces)
     yield from (f"{count:,} {state}" for state, count in row.states.items())
     yield f"{row.healthy:,} of {row.instances:,} healthy"
@@ -259,7 +292,8 @@ async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_E
             and (not query.tag or query.tag in entry.tags)
             and (not query.interface or query.interface in row.interfaces)
         ):
-            # Sorting all at once could not pause. No two keys are equal.
+            # Insert the rows one by one, because a single sort could not yield to the event loop. The sort keys are
+            # unique, so rows are never compared.
             insort(found, (order(entry), row))
         if slicer.due:
             await slicer.pause()

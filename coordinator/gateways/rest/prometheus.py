@@ -24,27 +24,34 @@ _UNFIT_IN_LABEL = re.compile(r"[^A-Za-z0-9_]")
 class TargetsQuery(Struct, kw_only=True):
     """Parameters for listing targets."""
 
-    service: Annotated[str, Meta(description="Only instances of this service.")] = ""
+    service: Annotated[str, Meta(description="Return only instances of this service.")] = ""
     healthy: Annotated[
         bool,
         Meta(
-            description="Only healthy instances, or else those that the guard (self-preservation) keeps."
+            description="Return only healthy instances. If a service has none, return the expired instances that the "
+            "guard (self-preservation) keeps listed."
         ),
     ] = False
-    tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
-    zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
+    tag: Annotated[str, Meta(description="Return only instances with this tag.")] = ""
+    zone: Annotated[str, Meta(description="Return only instances in this zone.")] = ""
     port: Annotated[
-        str, Meta(description="Only instances with a port of this name, which is then the target.")
+        str,
+        Meta(
+            description="Return only instances that have a port with this name, and use that port in the "
+            "targets."
+        ),
     ] = ""
 
 
 async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamResponse:
     """Returns instances as targets for Prometheus's `http_sd_configs`.
 
-    docs/operate/monitoring.md lists their labels. The node answers from its own state, also without a majority.
+    docs/operate/monitoring.md lists the targets' labels. The node answers from its own state, even if it can't reach a
+    majority of the cluster.
     """
     catalog = call.caller.catalog
-    # An empty list would make Prometheus drop its targets, while an error leaves them.
+    # Refuse an anonymous caller. An empty list would make Prometheus drop its targets, whereas it keeps them after an
+    # error.
     call.node.require_user()
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
     with using(call, service := portable_service(query.service)):
@@ -68,7 +75,7 @@ def _labels(instance: Instance) -> dict[str, str]:
         "instance": instance.full_id,
         "address": instance.address,
         "state": instance.state.status,
-        # With commas at both ends, so that one expression finds a tag at any place.
+        # Commas at both ends let one regular expression match a tag at any position.
         "tags": f",{','.join(instance.tags)}," if instance.tags else "",
         "zone": instance.zone or "",
         "version": instance.version or "",
@@ -80,7 +87,7 @@ def _labels(instance: Instance) -> dict[str, str]:
 def _group(address: str, port: int, labels: dict[str, str]) -> bytes:
     host = f"[{address}]" if ":" in address else address
     named = {
-        # A definition may contain half of a surrogate pair, which has no UTF-8.
+        # A definition may contain half of a surrogate pair, which UTF-8 can't encode.
         LABEL_PREFIX + _UNFIT_IN_LABEL.sub("_", name): value.encode(errors="replace").decode()
         for name, value in labels.items()
     }

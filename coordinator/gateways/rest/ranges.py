@@ -24,11 +24,11 @@ SEPARATOR = b"/"
 
 
 class RangeQuery(Struct, kw_only=True):
-    """Parameters for reading keys. Without `prefix`, `start` and `end`: all keys."""
+    """Parameters for reading keys. Without `prefix`, `start` and `end`, all keys are read."""
 
     prefix: Prefix | None = None
-    start: Annotated[bytes, Meta(description="The first key.")] | None = None
-    end: Annotated[bytes, Meta(description="The first key after the range.")] | None = None
+    start: Annotated[bytes, Meta(description="The first key of the range.")] | None = None
+    end: Annotated[bytes, Meta(description="The exclusive end of the range.")] | None = None
     limit: Limit = 500
     next: Next | None = None
     keys_only: Annotated[bool, Meta(description="Leave out the values.")] = False
@@ -38,11 +38,13 @@ class RangeQuery(Struct, kw_only=True):
 
 
 class Entries(Struct, kw_only=True):
-    """Keys in ascending order."""
+    """A page of keys in ascending order."""
 
     revision: Annotated[int, Meta(description="The revision of the store that was read.")]
     entries: list[Entry]
-    count: Annotated[int, Meta(description="The number of keys from here on, on all pages.")]
+    count: Annotated[
+        int, Meta(description="The number of keys on this page and all following pages.")
+    ]
     next: HasNext | UnsetType = UNSET
 
 
@@ -50,7 +52,11 @@ class ChildrenQuery(Struct, kw_only=True):
     """Parameters for listing the children of a path."""
 
     path: Annotated[
-        bytes, Meta(description="Such as `/config`. One that ends with `/` is used as it is.")
+        bytes,
+        Meta(
+            description="The path whose children are listed, such as `/config`. A `/` is appended unless the "
+            "path is empty or already ends with one."
+        ),
     ] = SEPARATOR
     limit: Limit = 500
     next: Next | None = None
@@ -58,12 +64,19 @@ class ChildrenQuery(Struct, kw_only=True):
 
 
 class Child(Struct, kw_only=True):
-    """A part of a path, up to the next slash."""
+    """A child of a path. Its name is the segment that follows the path, up to the next slash."""
 
-    name: Annotated[str, Meta(description="If it is UTF-8 text.")] | UnsetType = UNSET
-    name_base64: Annotated[str, Meta(description="Any other name.")] | UnsetType = UNSET
-    key: Annotated[bool, Meta(description="Whether it is a key itself.")]
-    children: Annotated[bool, Meta(description="Whether there are keys below it.")]
+    name: Annotated[str, Meta(description="The child's name, if it is UTF-8 text.")] | UnsetType = (
+        UNSET
+    )
+    name_base64: (
+        Annotated[
+            str, Meta(description="The child's name in base64, for a name that is not UTF-8 text.")
+        ]
+        | UnsetType
+    ) = UNSET
+    key: Annotated[bool, Meta(description="Whether the child is a key itself.")]
+    children: Annotated[bool, Meta(description="Whether there are keys below the child.")]
 
 
 class Children(Struct, kw_only=True):
@@ -85,7 +98,7 @@ async def read_range(call: HttpCall, query: RangeQuery) -> Entries:
         selector = Selector(query.start or b"", query.end or b"")
     after = position_of(query.next)
     await call.read(local=query.local)
-    # The range is read with its values, as entries have their size.
+    # Read the values even for `keys_only`, because each entry reports the size of its value.
     wanted = Range(selector, query.revision, query.limit, start_after=after)
     result = _read(node, wanted, None if query.keys_only else _size_max(node), counted=True)
     return Entries(
@@ -113,7 +126,7 @@ def _read(
 
 
 async def read_children(call: HttpCall, query: ChildrenQuery) -> Children:
-    """Returns the children of a path, a page at a time. Takes no longer if there are many."""
+    """Returns the children of a path, a page at a time. The time for a page does not grow with their total number."""
     node, path = call.node, query.path
     prefix = path if not path or path.endswith(SEPARATOR) else path + SEPARATOR
     after = position_of(query.next)
@@ -132,15 +145,15 @@ async def read_children(call: HttpCall, query: ChildrenQuery) -> Children:
 
 
 def _children(node: Node, found: list[bytes], prefix_size: int, *, more: bool) -> Iterator[Child]:
-    """Yields the children for keys, and for beginnings of keys, which end with a slash.
+    """Yields the children for `found`, which contains keys and key prefixes that end with a slash.
 
-    `more`: whether the list goes on.
+    `more` says whether another page follows.
     """
     listed = set(found)
     for item in found:
         if item.endswith(SEPARATOR) and len(item) > prefix_size:
             if node.state.get(item[:-1]) is not None:
-                # Listed with its key, which sorts before it.
+                # This child is also a key. The key sorts before the prefix, so the child is already listed.
                 continue
             child = Child(key=False, children=True)
             name = item[prefix_size:-1]

@@ -29,7 +29,7 @@ from coordinator.work.steps import TimeSlicer
 
 SLICE_KEYS = 1_000
 SLICE_SIZE_BYTES = 256 * 1024
-"""What is searched before other tasks get their turn: about a millisecond."""
+"""The number of bytes that are searched before other tasks get their turn. They take about a millisecond."""
 
 
 class SearchQuery(Struct, kw_only=True):
@@ -37,21 +37,31 @@ class SearchQuery(Struct, kw_only=True):
 
     text: Annotated[
         bytes,
-        Meta(min_length=1, description="In a key or a value; the case of A to Z does not matter."),
+        Meta(
+            min_length=1,
+            description="The text to find in keys and values. The case of the letters A to Z is ignored.",
+        ),
     ]
     prefix: Prefix | None = None
-    limit: Annotated[int, Meta(ge=1, le=1000, description="End after so many hits.")] = 50
+    limit: Annotated[
+        int, Meta(ge=1, le=1000, description="The maximum number of matching keys to return.")
+    ] = 50
     value_limit: Annotated[
-        int, Meta(ge=0, description="Cut values that are longer than this many bytes.")
+        int, Meta(ge=0, description="Truncate values that are longer than this many bytes.")
     ] = 1000
     readable: Readable = False
 
 
 class End(Struct, kw_only=True):
-    """The end of a search."""
+    """The last event of a search."""
 
     searched: Annotated[int, Meta(description="The number of keys that were searched.")]
-    complete: Annotated[bool, Meta(description="Whether these were all keys with the prefix.")]
+    complete: Annotated[
+        bool,
+        Meta(
+            description="Whether all keys with the prefix were searched, and all matches were sent."
+        ),
+    ]
 
 
 class Search:
@@ -59,13 +69,14 @@ class Search:
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
-        """The endpoint for clients."""
+        """The HTTP endpoints that this object serves."""
         return (Endpoint("GET", "/search", self.search, media_types=(EVENT_STREAM,)),)
 
     async def search(self, call: HttpCall, query: SearchQuery) -> web.StreamResponse:
-        """Finds keys by a text in them or in their values.
+        """Finds the keys whose names or values contain a text.
 
-        Sends an event `entry` for each, as Server-Sent Events, as soon as it is found, and then `end`.
+        The reply is a stream of Server-Sent Events. Each match is sent as an `entry` event as soon as it is found, and
+        the last event is `end`.
         """
         selector = with_prefix(query.prefix or b"")
         await call.read(local=True)
@@ -86,7 +97,7 @@ class Search:
 
 
 class _Hits:
-    """The position of a search."""
+    """The progress of one search."""
 
     def __init__(self, query: SearchQuery, parts: Sequence[Selector]) -> None:
         self._query = query
@@ -122,7 +133,7 @@ class _Hits:
 
 def _matching(kvs: Sequence[KeyValue], text: bytes) -> list[KeyValue]:
     """Returns the keys that contain a text, or whose values do."""
-    # Searching all at once takes a tenth of the time, and most slices have no hit.
+    # First search the whole slice as one string: that takes a tenth of the time, and most slices have no hit.
     if text not in b"\n".join([part for kv in kvs for part in (kv.key, kv.value)]).lower():
         return []
     return [kv for kv in kvs if text in kv.key.lower() or text in kv.value.lower()]

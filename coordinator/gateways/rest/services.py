@@ -38,11 +38,14 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.runs import is_final
 
 VALUES_COUNTED_MAX = 10_000
-"""Different zones, and different tags, that are counted of one service."""
+"""The maximum number of distinct values, such as a service's zones or tags, that `count_some` counts."""
 VALUES_SHOWN = 200
 
 AttentionFirst = Annotated[
-    bool, Meta(description="Begin with the critical instances, and end with the passing ones.")
+    bool,
+    Meta(
+        description="Sort the instances by state, with critical instances first and passing instances last."
+    ),
 ]
 
 
@@ -55,14 +58,19 @@ class ServicesQuery(Struct, kw_only=True):
 
 
 class Summary(Struct, kw_only=True):
-    """A service."""
+    """A service with the numbers of its instances."""
 
     name: str
     instances: int
     healthy: Annotated[
         int, Meta(description="The number of instances that are passing or warning.")
     ]
-    warning: Annotated[int, Meta(description="How many of these are warning.")]
+    warning: Annotated[
+        int,
+        Meta(
+            description="The number of instances in the state `warning`. They also count as healthy."
+        ),
+    ]
 
 
 class Services(Struct, kw_only=True):
@@ -73,7 +81,8 @@ class Services(Struct, kw_only=True):
     emptied: Annotated[
         list[str],
         Meta(
-            description="On the first page: services whose last instance was removed since compaction; the last 1000."
+            description="The services whose last instance was removed since the last compaction, limited to the most "
+            "recent 1000. Only the first page lists them."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET
@@ -107,7 +116,7 @@ def _next(page_token: str) -> str | UnsetType:
 
 
 class Port(Struct, kw_only=True):
-    """A further port of an instance."""
+    """An additional, named port of an instance."""
 
     port: int
     protocol: str = "tcp"
@@ -127,12 +136,20 @@ class Instance(Struct, kw_only=True):
     address: str
     port: int
     state: Annotated[
-        str, Meta(description="Such as `passing`; the worst of its health checks counts.")
+        str,
+        Meta(
+            description="The instance's state, such as `passing`. It takes the worst result of the instance's "
+            "health checks into account."
+        ),
     ]
     note: str
-    healthy: Annotated[bool, Meta(description="Whether it should get work.")]
+    healthy: Annotated[bool, Meta(description="Whether the instance should receive requests.")]
     guarded: Annotated[
-        bool, Meta(description="Its session has ended, and the cluster keeps it for a while.")
+        bool,
+        Meta(
+            description="True if the instance's session has ended, but the guard (self-preservation) keeps the "
+            "instance listed for a while."
+        ),
     ]
     zone: str | None
     weight: int | None
@@ -141,39 +158,66 @@ class Instance(Struct, kw_only=True):
     metadata: dict[str, str]
     ports: dict[str, Port]
     checks: dict[str, CheckResult]
-    session: Annotated[Id | None, Meta(description="The session that owns it.")]
-    revision: Annotated[int, Meta(description="The revision of its last registration.")]
-    registered: Annotated[str | None, Meta(description="When it registered last.")]
-    state_set: Annotated[str | None, Meta(description="When its state was set last.")]
-    state_author: Annotated[str | None, Meta(description="The user who set its state last.")]
+    session: Annotated[Id | None, Meta(description="The session that owns the instance.")]
+    revision: Annotated[int, Meta(description="The revision of the instance's last registration.")]
+    registered: Annotated[
+        str | None, Meta(description="The time of the instance's last registration.")
+    ]
+    state_set: Annotated[
+        str | None, Meta(description="The time at which the instance's state was last set.")
+    ]
+    state_author: Annotated[
+        str | None, Meta(description="The user who last set the instance's state.")
+    ]
     may_set_state: (
-        Annotated[bool, Meta(description="With `overview`: whether the user may set its state.")]
+        Annotated[
+            bool,
+            Meta(
+                description="Whether the caller may set the instance's state. The field is present only if "
+                "`overview` was requested."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     stopping: (
         Annotated[
             bool,
-            Meta(description="With `overview`: its program is stopping, so it can't be resumed."),
+            Meta(
+                description="True if the instance's program is stopping, so that the instance can't be put back "
+                "into service. The field is present only if `overview` was requested."
+            ),
         ]
         | UnsetType
     ) = UNSET
     may_remove: (
-        Annotated[bool, Meta(description="With `overview`: whether the user may remove it.")]
+        Annotated[
+            bool,
+            Meta(
+                description="Whether the caller may remove the instance. The field is present only if `overview` was "
+                "requested."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
 
 class Removal(Struct, kw_only=True):
-    """An instance that is gone."""
+    """An instance that was removed."""
 
     id: str
     address: str | None
     port: int | None
     time: str | None
-    cause: Annotated[str, Meta(description="Such as `session_expired` or `deregistered`.")]
-    author: Annotated[str | None, Meta(description="The user who removed it.")]
+    cause: Annotated[
+        str,
+        Meta(
+            description="Why the instance was removed, such as `session_expired` or `deregistered`."
+        ),
+    ]
+    author: Annotated[str | None, Meta(description="The user who removed the instance.")]
     explanation: (
-        Annotated[str, Meta(description="Why its session expired, if this node knows.")] | UnsetType
+        Annotated[str, Meta(description="Why the instance's session expired, if this node knows.")]
+        | UnsetType
     ) = UNSET
 
 
@@ -184,23 +228,28 @@ class ServiceQuery(Struct, kw_only=True):
     healthy: Annotated[
         bool,
         Meta(
-            description="Only the endpoints that a caller should use, as in `/endpoints/{service}`."
+            description="Return only the endpoints that a caller should use, as in `/endpoints/{service}`."
         ),
     ] = False
     proxies: (
         Annotated[
             bool,
             Meta(
-                description="Whether its proxies replace the instances; by default with `healthy`, except for a proxy."
+                description="Whether to return the service's proxies, if it has any, instead of its instances. By "
+                "default, the proxies are returned only with `healthy`, and only if the caller is not at the address "
+                "of a proxy."
             ),
         ]
         | None
     ) = None
-    tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
-    zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
-    state: Annotated[str, Meta(description="Only instances in this state.")] = ""
+    tag: Annotated[str, Meta(description="Return only instances with this tag.")] = ""
+    zone: Annotated[str, Meta(description="Return only instances in this zone.")] = ""
+    state: Annotated[str, Meta(description="Return only instances in this state.")] = ""
     metadata: Annotated[
-        str, Meta(description="Only instances with this metadata, given as `name=value` or `name`.")
+        str,
+        Meta(
+            description="Return only instances with this metadata, given as `name=value` or `name`."
+        ),
     ] = ""
     search: Search = ""
     text: Search = ""
@@ -209,7 +258,11 @@ class ServiceQuery(Struct, kw_only=True):
         int, Meta(ge=0, le=100, description="Return at most this many removed instances.")
     ] = 10
     overview: Annotated[
-        bool, Meta(description="Also count the instances, and say what the user may do with each.")
+        bool,
+        Meta(
+            description="Also return the numbers of instances by state, zone and tag, and the caller's rights "
+            "for each instance."
+        ),
     ] = False
     limit: Limit = 500
     next: Next | None = None
@@ -218,12 +271,18 @@ class ServiceQuery(Struct, kw_only=True):
 
 
 class Overview(Struct, kw_only=True):
-    """Numbers of instances. Only `matching` depends on the filters."""
+    """The numbers of a service's instances. `matching` applies the filters; the other counts cover all instances."""
 
     matching: int
     states: dict[str, int]
-    zones: Annotated[dict[str, int], Meta(description="The 200 most frequent zones.")]
-    tags: Annotated[dict[str, int], Meta(description="The 200 most frequent tags.")]
+    zones: Annotated[
+        dict[str, int],
+        Meta(description="The 200 most frequent zones, each with its number of instances."),
+    ]
+    tags: Annotated[
+        dict[str, int],
+        Meta(description="The 200 most frequent tags, each with its number of instances."),
+    ]
 
 
 class Service(Struct, kw_only=True):
@@ -231,7 +290,9 @@ class Service(Struct, kw_only=True):
 
     revision: int
     instances: list[Instance]
-    removed: Annotated[list[Removal], Meta(description="The last ones, the newest first.")]
+    removed: Annotated[
+        list[Removal], Meta(description="The most recently removed instances, newest first.")
+    ]
     overview: Overview | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
@@ -239,11 +300,11 @@ class Service(Struct, kw_only=True):
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
     """Returns the instances of a service.
 
-    `search` looks in ids and addresses, and also takes `address:port`. `text` also looks in ports, in states with their
-    notes and authors, and in tags, metadata, zones, versions and weights.
+    `search` looks in ids and addresses, and also matches an exact `address:port`. `text` also looks in ports, in states
+    with their notes and authors, and in tags, metadata, zones, versions and weights.
 
     The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
-    If-None-Match, the reply comes when there is a change.
+    If-None-Match, the request waits until the service changes.
     """
     query.service = check_service_field(query.service)
     conditions = Conditions.of(call.request)
@@ -300,7 +361,7 @@ def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -
     if not finds(query.search, [identity], [endpoint.lower()]):
         return False
     author, _ = _signature(call.node.state.get(state_key(found.service, found.id)))
-    # The details are joined as in the dashboard's table, so that a copied cell is found.
+    # The details are joined as in the dashboard's table, so that a search for the text of a cell matches.
     details = filter(None, (_note(found), author and f"by {author}", *found.tags, *pairs))
     texts = identity, endpoint, ", ".join(details), found.zone, found.version
     terms = found.state.status, str(found.weight)
@@ -308,7 +369,7 @@ def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -
 
 
 def audience_of(call: HttpCall, proxies: bool | None) -> Audience:
-    """Returns the audience of a request with this parameter `proxies`."""
+    """Returns the `Audience` of a request, which decides whether the caller gets proxies or instances."""
     return Audience.of(call.peer, proxies, forwarded="X-Forwarded-For" in call.request.headers)
 
 
@@ -355,14 +416,17 @@ async def _count(
 
 
 def count_some(counts: Counter[str], values: Iterable[str | None]) -> None:
-    """Counts the values that are not empty, but only so many different ones."""
+    """Adds the non-empty values to `counts`, up to `VALUES_COUNTED_MAX` distinct values."""
     for value in values:
         if value and (value in counts or len(counts) < VALUES_COUNTED_MAX):
             counts[value] += 1
 
 
 def check_id(found: instances.Instance, name: str) -> str:
-    """Returns what the program calls a check. The ids of Consul's don't fit into keys, so they have another name."""
+    """Returns the id with which a check was registered.
+
+    Consul's check ids can't be used in keys, so those checks are stored under a different name.
+    """
     own = own_of(found)
     return own.checks[name].id if own and name in own.checks else name
 
@@ -374,7 +438,7 @@ def _note(found: instances.Instance) -> str:
 
 
 def ports_of(found: instances.Instance) -> dict[str, Port]:
-    """Returns the further ports of an instance."""
+    """Returns the additional, named ports of an instance."""
     return {
         name: Port(port=port, protocol=found.protocols.get(name, instances.PROTOCOL))
         for name, port in found.ports.items()
@@ -384,7 +448,11 @@ def ports_of(found: instances.Instance) -> dict[str, Port]:
 def describe(
     call: HttpCall, found: instances.Instance, may_use: Callable[[int], bool] | None = None
 ) -> Instance:
-    """Returns an instance for a reply. With `may_use`, see `UserNode.may_use_session`: also what the user may do."""
+    """Returns the JSON form of an instance.
+
+    If `may_use` is given (see `UserNode.may_use_session`), the result also says what the caller may do with the
+    instance.
+    """
     state = call.node.state
     definition = state.get(definition_key(found.service, found.id))
     author, time = _signature(state.get(state_key(found.service, found.id)))
@@ -417,7 +485,7 @@ def describe(
         keys = map(Selector, (definition_key(*names), state_key(*names)))
         removal = tuple(map(DeleteRange, (*keys, with_prefix(checks_prefix(*names)))))
         described.may_remove = missing(Txn((), removal)) is None
-        # The state belongs to the session of the instance.
+        # The state's key belongs to the instance's session, so the caller must also be allowed to use that session.
         put = Put(state_key(*names), b"")
         described.may_set_state = missing(put) is None and may_use(found.session)
         described.stopping = is_final(found.own_state) or UNSET
@@ -425,7 +493,7 @@ def describe(
 
 
 def _signature(kv: KeyValue | None) -> tuple[str | None, str | None]:
-    """Returns who wrote a key and when, as far as it is known."""
+    """Returns the author and the time of a key's last write. Each is None if it is unknown."""
     author, time = signature(None if kv is None else kv.stamp)
     return author or None, time or None
 

@@ -27,12 +27,12 @@ from coordinator.state.model import SYSTEM, SYSTEM_NAME, session_id, signed_id
 from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
-"""Sessions that are taken from the state at a time."""
+"""The number of sessions that are read from the state at a time."""
 LEADER_S = 2.0
-"""How long the leader may take to say how long a session has left."""
+"""The timeout for asking the leader how much time a session has left."""
 KEYS_SHOWN = 100
 SORTED_KEYS_MAX = 1_000
-"""A list names no key of a session with more, as finding the first one means to sort them."""
+"""A session with more keys than this is listed without `first_key`, because finding that key requires a sort."""
 
 TtlSeconds = Annotated[float, Meta(gt=0, le=1e9)]
 
@@ -48,43 +48,65 @@ class SessionsQuery(Struct, kw_only=True):
 
 
 class Session(Struct, kw_only=True):
-    """A session."""
+    """A session, which is a lease whose keys are deleted when it ends."""
 
     id: Id
     ttl_s: float
-    has_ttl: Annotated[bool, Meta(description="False: it never expires, as Consul's may.")]
+    has_ttl: Annotated[
+        bool,
+        Meta(
+            description="False if the session never expires, which is possible for Consul sessions."
+        ),
+    ]
     protocol: Annotated[
         str | None,
         Meta(
-            description="`native` (also the HTTP API), `consul`, `eureka`, `zookeeper`, or `cluster` for those of "
-            "the nodes; null: a lease of etcd's, or a native one that looks the same."
+            description="The protocol that opened the session: `native` (which includes the HTTP API), `consul`, "
+            "`eureka`, `zookeeper`, or `cluster` for the nodes' own sessions. It is null for an etcd lease, and for "
+            "a native session that can't be told apart from a lease."
         ),
     ]
-    user: Annotated[str, Meta(description="Who opened it, if that is known.")] | UnsetType = UNSET
+    user: (
+        Annotated[str, Meta(description="The user who opened the session, if that is known.")]
+        | UnsetType
+    ) = UNSET
     metadata: dict[str, str]
-    keys: Annotated[int, Meta(description="The number of its keys.")]
+    keys: Annotated[int, Meta(description="The number of keys that the session owns.")]
     first_key: (
-        Annotated[str, Meta(description="For people; missing if it has none or over 1000.")]
+        Annotated[
+            str,
+            Meta(
+                description="The session's first key, in a form for display. The field is missing if the session has "
+                "no readable key, or more than 1000 keys."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
 
 class SessionDetails(Session, kw_only=True):
-    """A session with its keys. Of another user's, only root sees `user`, `metadata` and keys that it may not read."""
+    """A session with its keys.
+
+    For another user's session, a caller without the role root sees neither `user` nor `metadata`, and only the keys
+    that the caller may read.
+    """
 
     disconnect_grace_s: float | None
     left_s: Annotated[
         float | None,
-        Meta(description="Until it expires without a keep-alive; null: no leader has said that."),
+        Meta(
+            description="The number of seconds until the session expires without a keep-alive, or null if the "
+            "leader did not report it."
+        ),
     ]
-    owned: Annotated[list[Entry], Meta(description="Its first 100 keys, without values.")]
-    may_close: Annotated[bool, Meta(description="Whether the user may end it.")]
+    owned: Annotated[list[Entry], Meta(description="The session's first 100 keys, without values.")]
+    may_close: Annotated[bool, Meta(description="Whether the user may end the session.")]
     etag: ETag
     display_names: DisplayNames | UnsetType = UNSET
 
 
 class Sessions(Struct, kw_only=True):
-    """Sessions in ascending order of id. Users see their own; root sees all."""
+    """Sessions in ascending order of id. Users see their own sessions, and the role root sees all sessions."""
 
     sessions: list[Session]
     display_names: DisplayNames | UnsetType = UNSET
@@ -92,39 +114,49 @@ class Sessions(Struct, kw_only=True):
 
 
 class Opening(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A new session."""
+    """A session to open."""
 
     ttl_s: Annotated[
-        TtlSeconds, Meta(description="The session ends after this time without a keep-alive.")
+        TtlSeconds,
+        Meta(description="The session ends after this many seconds without a keep-alive."),
     ]
-    metadata: Annotated[dict[str, str], Meta(description="Any description.")] = {}
+    metadata: Annotated[
+        dict[str, str], Meta(description="Arbitrary names and values that describe the session.")
+    ] = {}
 
 
 class WhichSession(Struct, kw_only=True):
-    """A session."""
+    """The path parameter that names a session."""
 
     id: Id
 
 
 class Alive(Struct, kw_only=True):
-    """A session that was kept alive."""
+    """A session that was opened or kept alive."""
 
     session: Id
-    ttl_s: Annotated[float, Meta(description="How long it lives from now on.")]
+    ttl_s: Annotated[
+        float,
+        Meta(
+            description="The number of seconds until the session expires without another keep-alive."
+        ),
+    ]
 
 
 class Closed(Struct, kw_only=True):
     """The result of closing a session."""
 
     revision: int
-    deleted: Annotated[int, Meta(description="The number of keys that were deleted with it.")]
+    deleted: Annotated[
+        int, Meta(description="The number of keys that were deleted with the session.")
+    ]
 
 
 class SessionReader:
     """The endpoints that read sessions."""
 
     def __init__(self, system: User) -> None:
-        """`system`: may see what the interfaces have stored for each session."""
+        """`system` must have the right to read the data that the interfaces have stored for each session."""
         self._system = system
         self.endpoints = (
             Endpoint("GET", "/sessions", self.list_sessions),
@@ -134,8 +166,8 @@ class SessionReader:
     async def list_sessions(self, call: HttpCall, query: SessionsQuery) -> Sessions:
         """Returns the open sessions, a page at a time.
 
-        `search` looks in ids, users, protocols, metadata and first keys. `text` also takes `etcd` or `native` for
-        sessions without a protocol.
+        `search` looks in ids, users, protocols, metadata and first keys. `text` does the same, and its values `etcd`
+        and `native` also match the sessions whose `protocol` is null.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
@@ -224,7 +256,7 @@ def _session(call: HttpCall, system: User, record: model.Session) -> Session:
 
 
 def _protocol(system: User, record: model.Session) -> str | None:
-    """Tells the protocol of a session from what its interface has stored with it."""
+    """Infers the protocol of a session from the data that its interface has stored with it."""
     state, metadata = system.node.state, dict(record.metadata)
     if state.get(record_key(record.id)) or "Consul" in metadata.get("keep_alive", ""):
         return "consul"
@@ -243,7 +275,7 @@ def _user_of(record: model.Session) -> str:
 
 
 async def _time_left(call: HttpCall, id: int) -> float | None:
-    """Asks the leader how long a session has left; None: there is no quick answer."""
+    """Asks the leader how long a session has left. Returns None if there is no answer within `LEADER_S`."""
     deadline = asyncio.get_running_loop().time() + LEADER_S
     try:
         (renewal,) = await call.node.keep_alive([id], deadline, [ONLY_LOOK])
@@ -253,14 +285,14 @@ async def _time_left(call: HttpCall, id: int) -> float | None:
 
 
 async def open_session(call: HttpCall, body: Opening) -> Reply[Alive]:
-    """Opens a session. Keys that are written with `?session=` are deleted when it ends."""
+    """Opens a session. Keys that are written with `?session=` are deleted when the session ends."""
     ttl_ms = ttl_ms_of(call, body.ttl_s)
     opened = await client_sessions.open_session(call.node, ttl_ms, body.metadata, call.deadline_s())
     return Reply(Alive(session=str(opened.session.id), ttl_s=ttl_ms / 1000), 201)
 
 
 async def keep_session_alive(call: HttpCall, query: WhichSession) -> Alive:
-    """Keeps a session alive for its full TTL."""
+    """Keeps a session alive by restarting its TTL."""
     return await renew(call, session_of(query.id))
 
 

@@ -31,30 +31,35 @@ class SubscribersQuery(Struct, kw_only=True):
     """Parameters for listing subscribers."""
 
     service: str
-    limit: Annotated[int, Meta(ge=1, le=ITEMS_MAX, description="Return at most this many.")] = 1000
+    limit: Annotated[
+        int, Meta(ge=1, le=ITEMS_MAX, description="The maximum number of subscribers to return.")
+    ] = 1000
 
 
 class SubscriberList(ServiceSubscribers, kw_only=True):
-    """Those who follow a service; first those who name it, by their own services."""
+    """The subscribers of a service.
+
+    Subscribers that ask for this service by name come first, ordered by the services that they belong to.
+    """
 
     display_names: DisplayNames | UnsetType = UNSET
 
 
 class DependencyList(Dependencies, kw_only=True):
-    """The edges of the graph of services, in ascending order."""
+    """The edges of the dependency graph of services, in ascending order."""
 
     display_names: DisplayNames | UnsetType = UNSET
 
 
 async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> SubscriberList:
-    """Returns who uses a service, as all nodes see it.
+    """Lists the subscribers of a service, collected from all nodes.
 
-    That is who has a watch or a blocking query open for its instances, or has recently looked them up over HTTP,
-    Consul's or Eureka's API, or DNS. `coverage` names the nodes that are left out, and what no node sees: an empty list
-    is no proof that nobody needs the service.
+    A subscriber is a client that has a watch or a blocking query open for the service's instances, or has recently
+    looked them up over HTTP, Consul's or Eureka's API, or DNS. `coverage` names the nodes that are missing from the
+    result, and the kinds of use that no node can see. An empty list does not prove that nobody needs the service.
 
-    It needs the rights to discover and to register the service. The names and addresses of other users need the role
-    root.
+    The caller needs the rights to discover and to register the service. Only the role root sees the names and addresses
+    of other users.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).of_service(
         query.service, query.limit, call.deadline_s()
@@ -64,10 +69,10 @@ async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> Subscribe
 
 
 async def list_dependencies(call: HttpCall) -> DependencyList:
-    """Returns which services follow which others: the subscribers of all services, grouped by their own service.
+    """Returns which services depend on which others, by grouping all subscribers by the service that they belong to.
 
-    It needs the right to write some keys of services. Without the role root, it has the subscribers of the services
-    that the user may discover and register, and the user's own programs.
+    The caller needs write access to some keys of services. Without the role root, the result covers only the caller's
+    own programs, and the subscribers of the services that the caller may discover and register.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
     names = (name for each in found.dependencies for name in (each.caller, each.service))

@@ -63,19 +63,36 @@ class Keys(Struct, kw_only=True, forbid_unknown_fields=True):
 
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
-    prefix: Annotated[str, Meta(description="Instead of `key`.")] | UnsetType = UNSET
+    prefix: (
+        Annotated[
+            str,
+            Meta(description="Selects all keys with this prefix. Give either `key` or `prefix`."),
+        ]
+        | UnsetType
+    ) = UNSET
     prefix_base64: str | UnsetType = UNSET
 
 
 class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
-    """A condition, with one of the fields from `revision` to `value_base64`. It must hold for all selected keys."""
+    """A condition of a transaction, which must hold for all selected keys.
+
+    Give exactly one of `revision`, `created`, `version`, `session`, `exists`, `value` and `value_base64`.
+    """
 
     operator: Annotated[
         Literal["=", "!=", "<", "<=", ">", ">="],
-        Meta(description="`exists` takes only the first two."),
+        Meta(
+            description="The comparison operator. A condition on `exists` allows only `=` and `!=`."
+        ),
     ] = msgspec.field(name="is", default="=")
     revision: (
-        Annotated[Revision, Meta(description="Of the last write; 0: the key does not exist.")]
+        Annotated[
+            Revision,
+            Meta(
+                description="The number to compare with the revision of the key's last write. A key that does not "
+                "exist has revision 0."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     created: Revision | UnsetType = UNSET
@@ -87,23 +104,28 @@ class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
 
 
 class PutOperation(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Writes a key."""
+    """An operation that writes a key."""
 
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    session: Annotated[Id, Meta(description="The session that will own it.")] | UnsetType = UNSET
+    session: Annotated[Id, Meta(description="The session that will own the key.")] | UnsetType = (
+        UNSET
+    )
 
 
 class RangeOperation(Keys, kw_only=True, forbid_unknown_fields=True):
-    """Reads keys."""
+    """An operation that reads keys."""
 
-    limit: Annotated[int, Meta(ge=0, le=1000, description="0: no limit.")] = 0
+    limit: Annotated[
+        int,
+        Meta(ge=0, le=1000, description="The maximum number of keys to return. 0 means no limit."),
+    ] = 0
 
 
 class Operation(Struct, kw_only=True, forbid_unknown_fields=True):
-    """One of these."""
+    """An operation of a transaction. Give exactly one of `put`, `delete` and `range`."""
 
     put: PutOperation | UnsetType = UNSET
     delete: Keys | UnsetType = UNSET
@@ -111,7 +133,10 @@ class Operation(Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class Transaction(Struct, kw_only=True, forbid_unknown_fields=True):
-    """If all conditions hold, `then` runs, otherwise `else`: completely, and under one revision."""
+    """A transaction, which runs the operations in `then` if all conditions hold, and otherwise those in `else`.
+
+    The operations are applied atomically, under one revision.
+    """
 
     compare: list[Compare] = []
     success: list[Operation] = msgspec.field(name="then", default=[])
@@ -119,13 +144,19 @@ class Transaction(Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class Result(Struct, kw_only=True):
-    """The result of an operation; empty for `put`."""
+    """The result of an operation. It is empty for `put`."""
 
     deleted: Annotated[int, Meta(description="The number of deleted keys.")] | UnsetType = UNSET
     entries: list[Entry] | UnsetType = UNSET
-    count: Annotated[int, Meta(description="The number of keys without a limit.")] | UnsetType = (
-        UNSET
-    )
+    count: (
+        Annotated[
+            int,
+            Meta(
+                description="The total number of keys that a `range` operation selects, ignoring its `limit`."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class Outcome(Struct, kw_only=True):
@@ -133,11 +164,13 @@ class Outcome(Struct, kw_only=True):
 
     succeeded: Annotated[bool, Meta(description="Whether all conditions held.")]
     revision: int
-    results: Annotated[list[Result], Meta(description="Of the operations that ran, in order.")]
+    results: Annotated[
+        list[Result], Meta(description="The results of the operations that ran, in order.")
+    ]
 
 
 async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
-    """Checks conditions, and then runs one of two lists of operations, all or none."""
+    """Runs a transaction, which checks conditions and then applies one of two lists of operations atomically."""
     node, limits = call.node, call.node.limits
     check_operation_count(limits, len(body.compare) + len(body.success) + len(body.failure))
     txn = Txn(
@@ -163,7 +196,7 @@ async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
 
 
 def _selector(limits: Limits, field: str, keys: Keys) -> Selector:
-    """`field`: where the native API has the selector, by which errors name it."""
+    """Returns the selector for `keys`. `field` is the selector's name in the native API, which error messages use."""
     if keys.prefix is UNSET and keys.prefix_base64 is UNSET:
         key = bytes_of("key", keys.key, keys.key_base64)
         if not key:
@@ -220,7 +253,7 @@ def _operation(limits: Limits, operation: Operation) -> Op:
 
 
 def _size_of(txn: Txn) -> int:
-    """Returns about the size of the keys and values in a transaction."""
+    """Returns the approximate size of the keys and values in a transaction."""
     size = 0
     for part in (*txn.compares, *txn.success, *txn.failure):
         if isinstance(part, Put):

@@ -26,49 +26,67 @@ from coordinator.state.results import Code, Failure
 
 
 class AccountName(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Which user or role."""
+    """The name of a user or a role."""
 
     name: str
 
 
 class NewUser(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A user without roles."""
+    """A user to add. A new user has no roles."""
 
     name: str
     password: Annotated[
-        str | None, Meta(description="null: it can only use API tokens and certificates, for good.")
+        str | None,
+        Meta(
+            description="The user's password. With null, the user can authenticate only with API tokens and "
+            "certificates, and can never get a password."
+        ),
     ]
 
 
 class UserChange(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Exactly one of these."""
+    """A change of a user. Give exactly one of `password`, `grant_role` and `revoke_role`."""
 
-    password: Annotated[str, Meta(description="Ends the user's logins.")] | UnsetType = UNSET
+    password: (
+        Annotated[
+            str,
+            Meta(
+                description="The new password. Changing the password invalidates the user's login tokens."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     grant_role: str | UnsetType = UNSET
     revoke_role: str | UnsetType = UNSET
 
 
 class RoleChange(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Exactly one of these."""
+    """A change of a role. Give exactly one of `grant` and `revoke`."""
 
     grant: Grant | UnsetType = UNSET
     revoke: Grant | UnsetType = UNSET
 
 
 class AccountsChanged(Struct, kw_only=True):
-    """The change is made."""
+    """The result of changing a user, a role or an API token."""
 
-    accounts_revision: Annotated[int, Meta(description="Rises with each change of the accounts.")]
+    accounts_revision: Annotated[
+        int,
+        Meta(
+            description="A counter that increases with each change of users, roles or API tokens."
+        ),
+    ]
 
 
 class RoleChanged(AccountsChanged, kw_only=True):
-    """The change of a role is made."""
+    """The result of changing a role."""
 
     taken_away: (
         Annotated[
             str,
             Meta(
-                description="`read` or `write`, if the permission that a grant has replaced allowed that."
+                description="The access that the role has lost, `read` or `write`, if the grant replaced a "
+                "permission for the same keys."
             ),
         ]
         | UnsetType
@@ -76,7 +94,7 @@ class RoleChanged(AccountsChanged, kw_only=True):
 
 
 class NewToken(Struct, kw_only=True, forbid_unknown_fields=True):
-    """An API token, which acts as its user until it is revoked."""
+    """An API token to create. The token acts as its user until it is revoked."""
 
     user: str
     description: str = ""
@@ -86,11 +104,16 @@ class CreatedToken(Struct, kw_only=True):
     """A new API token."""
 
     id: str
-    secret: Annotated[str, Meta(description="Only its hash is stored, so it is not shown again.")]
+    secret: Annotated[
+        str,
+        Meta(
+            description="The token's secret. Only its hash is stored, so the secret can't be shown again."
+        ),
+    ]
 
 
 class TokenId(Struct, kw_only=True):
-    """Which API token."""
+    """The path parameter that names an API token."""
 
     id: str
 
@@ -103,7 +126,7 @@ async def add_user(call: HttpCall, body: NewUser) -> AccountsChanged:
 
 
 async def change_user(call: HttpCall, query: AccountName, body: UserChange) -> AccountsChanged:
-    """Replaces the password of a user, gives it a role, or takes one away. Needs the role root."""
+    """Replaces the password of a user, or grants or revokes one of the user's roles. Needs the role root."""
     await _require_match(call, Accounts.user, query.name)
     name = query.name
     match body.password, body.grant_role, body.revoke_role:
@@ -141,8 +164,9 @@ async def add_role(call: HttpCall, body: AccountName) -> AccountsChanged:
 async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> RoleChanged:
     """Grants or revokes rights, as `coordctl role grant` and `role revoke` do. Needs the role root.
 
-    A purpose only adds rights, while `access` replaces the permission for exactly the same keys.
-    The permissions of a purpose are changed one after the other. If that fails halfway, send the request again.
+    Granting a purpose (a permission preset) only adds rights, while a grant with `access` replaces the role's
+    permission for exactly the same keys. The permissions of a purpose are changed one after the other. If that fails
+    halfway, send the request again.
     """
     await _require_match(call, Accounts.role, query.name)
     await call.read()

@@ -1,6 +1,6 @@
 """The HTTP endpoints that show users and roles, and tell whether a user may do something.
 
-Without the role root, a user learns only about itself.
+Without the role root, callers see only their own user and roles.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ from coordinator.state import model
 from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
-"""Users or roles that are taken from the state at a time."""
+"""The number of users or roles that are read from the state at a time."""
 PARTS_SHOWN = 1_000
-"""The permissions of a role, or the tokens of a user."""
+"""The maximum number of permissions that are shown for a role, and of API tokens for a user."""
 
 RecordT = TypeVar("RecordT", model.User, model.Role)
 ItemT = TypeVar("ItemT")
@@ -48,7 +48,10 @@ class AccountsQuery(Struct, kw_only=True):
     search: Search = ""
     text: Search = ""
     name: Annotated[
-        str, Meta(description="Only the one with exactly this name. The reply then has its `etag`.")
+        str,
+        Meta(
+            description="Return only the user or role with exactly this name, and include its `etag`."
+        ),
     ] = ""
     limit: Limit = 100
     next: Next | None = None
@@ -57,7 +60,13 @@ class AccountsQuery(Struct, kw_only=True):
 class RolesQuery(AccountsQuery, kw_only=True):
     """Parameters for listing roles."""
 
-    grants: Annotated[bool, Meta(description="Also group the permissions by purpose.")] = False
+    grants: Annotated[
+        bool,
+        Meta(
+            description="Also return `grants`, which groups each role's permissions into purposes (permission "
+            "presets)."
+        ),
+    ] = False
 
 
 class TokenSummary(Struct, kw_only=True):
@@ -69,12 +78,17 @@ class TokenSummary(Struct, kw_only=True):
 
 
 class User(Struct, kw_only=True):
-    """A user."""
+    """A user with its roles and API tokens."""
 
     name: str
     roles: list[str]
     has_password: bool
-    tokens: Annotated[list[TokenSummary], Meta(description="The first 1000; only for root.")]
+    tokens: Annotated[
+        list[TokenSummary],
+        Meta(
+            description="The user's first 1000 API tokens. The list is empty unless the caller has the role root."
+        ),
+    ]
     etag: ETag | UnsetType = UNSET
 
 
@@ -86,20 +100,23 @@ class Users(Struct, kw_only=True):
 
 
 class Permission(Struct, kw_only=True):
-    """Access to keys."""
+    """A permission to read or write a set of keys."""
 
     access: AccessName
     keys: SelectedKeys
 
 
 class RoleDetails(Struct, kw_only=True):
-    """A role. The role root needs no permissions."""
+    """A role with its permissions. The role root may do everything without any permissions."""
 
     name: str
     permission_count: int
-    permissions: Annotated[list[Permission], Meta(description="The first 1000.")]
+    permissions: Annotated[list[Permission], Meta(description="The role's first 1000 permissions.")]
     grants: (
-        Annotated[list[Grant], Meta(description="The same, as `PATCH /roles` takes them.")]
+        Annotated[
+            list[Grant],
+            Meta(description="The role's permissions in the form that `PATCH /roles` accepts."),
+        ]
         | UnsetType
     ) = UNSET
     etag: ETag | UnsetType = UNSET
@@ -114,9 +131,10 @@ class Roles(Struct, kw_only=True):
 
 
 async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
-    """Returns the user itself; with the role root, all users, a page at a time.
+    """Lists users, a page at a time. A caller without the role root gets only its own user.
 
-    `search` looks in names. `text` also looks in roles, and in the descriptions of tokens, or else their ids.
+    `search` looks in names. `text` also looks in roles, and in the descriptions of API tokens, or in the id of a token
+    without a description.
     """
     node = call.node
     await call.read()
@@ -143,9 +161,9 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 
 
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
-    """Returns the user's roles; with the role root, all, a page at a time.
+    """Lists the caller's roles, a page at a time. A caller with the role root gets all roles.
 
-    `search` looks in names. `text` also looks in the `grants` if those are asked for.
+    `search` looks in names. `text` also looks in the field `grants`, if the request asks for that field.
     """
     await call.read()
 
@@ -198,8 +216,8 @@ async def _page(
 ) -> tuple[list[ItemT], str | UnsetType]:
     """Returns a page, and the token of the next one.
 
-    `above` yields the records with a greater name, in ascending order. `describe` returns the item for a record, or
-    None if `text` does not find it.
+    `above` yields the records whose names sort after its argument, in ascending order. `describe` returns the item for
+    a record, or None if the record does not match `query.text`.
     """
     after = position_of(query.next).decode(errors="replace")
     items, last, slicer = list[ItemT](), "", TimeSlicer(call.node.user)
@@ -238,7 +256,7 @@ def _permission(permission: model.Permission) -> Permission:
 
 
 class AccessQuery(Struct, kw_only=True):
-    """What a user might want to do. Without `key`, `prefix` and `service`: with all keys."""
+    """Parameters for checking a user's access. Without `key`, `prefix` and `service`, all keys are checked."""
 
     user: str
     access: AccessName
@@ -248,14 +266,17 @@ class AccessQuery(Struct, kw_only=True):
 
 
 class Verdict(Struct, kw_only=True):
-    """Whether a user may do something."""
+    """The result of checking a user's access to keys."""
 
     allowed: bool
     reason: str
 
 
 async def explain_access(call: HttpCall, query: AccessQuery) -> Verdict:
-    """Returns whether a user has access to all of some keys, and why. About others, it needs the role root."""
+    """Returns whether a user has the given access to all selected keys, and why.
+
+    Asking about another user needs the role root.
+    """
     node = call.node
     await call.read()
     node.require_user()

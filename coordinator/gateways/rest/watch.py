@@ -48,9 +48,9 @@ from coordinator.state.results import Code, Failure
 
 LAST_EVENT_ID = "Last-Event-ID"
 PIECE_SIZE_BYTES = 64 * 1024
-"""About how much is sent at once."""
+"""The approximate maximum size of one write to a stream."""
 POLL_SIZE_BYTES = 1024 * 1024
-"""About how much a long poll returns."""
+"""The approximate maximum size of a long poll's reply, and of one event."""
 
 
 # This subclass keeps the schema's name in the OpenAPI description stable. That name contains the path of this module,
@@ -60,21 +60,29 @@ class Changes(RevisionChanges, kw_only=True):
 
 
 class Poll(Struct, kw_only=True):
-    """The next changes."""
+    """The reply to a long poll, with the changes that it found."""
 
-    revision: Annotated[int, Meta(description="Continue with `from` set to the next one.")]
+    revision: Annotated[
+        int,
+        Meta(
+            description="The last revision that this reply covers. To continue, set `from` to this revision plus 1."
+        ),
+    ]
     events: list[Changes]
 
 
 class Watch(Struct, kw_only=True):
-    """What to watch, and from where."""
+    """Parameters that select the keys to watch, and the revision to start from."""
 
     prefix: Prefix | None = None
     key: Key | None = None
     service: Service | None = None
     start: (
         Annotated[
-            Revision, Meta(description="The first revision to report; by default, the next one.")
+            Revision,
+            Meta(
+                description="The first revision to report. By default, only future changes are reported."
+            ),
         ]
         | None
     ) = msgspec.field(name="from", default=None)
@@ -87,8 +95,8 @@ class Watch(Struct, kw_only=True):
             Meta(
                 ge=0,
                 le=300,
-                description="Instead of a stream: return JSON with the next changes, after waiting for them up to "
-                "this many seconds.",
+                description="Makes the request a long poll instead of a stream. The node waits up to this many "
+                "seconds for changes, and returns them as JSON.",
             ),
         ]
         | None
@@ -96,7 +104,7 @@ class Watch(Struct, kw_only=True):
 
 
 async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
-    """Reports every change, in order, as Server-Sent Events.
+    """Reports every change of the selected keys, in order, as Server-Sent Events.
 
     The id of an event is its revision. A client that reconnects with the header Last-Event-ID misses nothing.
     """
@@ -116,7 +124,7 @@ async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
 
 
 async def _start(call: HttpCall, wanted: int | None) -> int:
-    """Returns the revision at which a watch begins. The caller must begin it before it awaits."""
+    """Returns the revision at which a watch begins. The caller must start the watch before its next `await`."""
     last = call.request.headers.get(LAST_EVENT_ID, "")
     if last:
         if not (last.isascii() and last.isdigit() and len(last) < 19):
@@ -169,8 +177,9 @@ async def _events(
                 announced = feed.seen or announced
                 yield progress(announced)
             elif announced < node.state.compacted_revision:
-                # A page can't see pings, and could no longer resume after its last event. Every client knows the
-                # event `start` from reconnecting, so that event carries the newer revision.
+                # The revision of the last event has been compacted, so a web page, which can't see the ids of pings,
+                # could no longer resume. Send a newer revision in a `start` event, which every client already handles
+                # for reconnects.
                 announced = feed.seen or announced
                 yield event("start", {"revision": announced}, announced)
             else:
@@ -183,7 +192,8 @@ def _encode(matched: MatchedBatch, value_limit: int | None) -> bytes:
     known = matched.rendered.get(variant)
     if known is None:
         known = matched.rendered[variant] = b"".join(
-            # Only with the last part, the client has all of the revision.
+            # Only the last part of a revision gets an event id, so that a client never resumes after an incomplete
+            # revision.
             event("change", each, None if each.partial else each.revision)
             for each in _changes(matched, value_limit)
         )
