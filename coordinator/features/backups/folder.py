@@ -27,16 +27,17 @@ _DAY_S = 86_400
 
 @dataclass(frozen=True, order=True)
 class Backup:
-    """One file. Its time is in seconds since 1970."""
+    """One backup file. `taken_s` is the time of the backup, in seconds since 1970."""
 
     taken_s: float
     name: str
 
 
 def surplus(backups: Sequence[Backup], files_min: int, days_min: int) -> list[Backup]:
-    """Returns those of the backups, oldest first, that are neither among the newest nor the first of a recent day.
+    """Returns the backups that may be deleted. `backups` must be sorted oldest first.
 
-    Only days with a backup count, so a long outage or a wrong clock does not empty the folder.
+    The newest `files_min` backups are kept, and so is the first backup of each of the last `days_min` days. Only days
+    with a backup count, so a long outage or a wrong clock does not empty the folder.
     """
     first_of_day = {each.taken_s // _DAY_S: each for each in reversed(backups)}
     kept = {*backups[-files_min:], *list(first_of_day.values())[:days_min]}
@@ -44,17 +45,20 @@ def surplus(backups: Sequence[Backup], files_min: int, days_min: int) -> list[Ba
 
 
 class BackupFolder:
-    """The backups of one node in one cluster. For one thread at a time; the methods raise OSError."""
+    """The backups of one node in one cluster. The methods are not thread-safe, and may raise OSError."""
 
     def __init__(self, path: Path, node: str, cluster_id: int) -> None:
-        """`cluster_id` 0: not known yet; the node's backups of all clusters are listed, and none may be written."""
+        """If `cluster_id` is 0 (unknown), the node's backups of all clusters are listed, and none may be written."""
         self._disk = LocalDisk(path)
         self._node = node
         self._cluster = f"{cluster_id:016x}" if cluster_id else ""
         self._draft = f".{node}-{self._cluster}.part"
 
     def backups(self, now_s: float) -> list[Backup]:
-        """Lists them, oldest first. Those from the future are left out: they would displace all new ones."""
+        """Lists the backups, oldest first.
+
+        Backups that are dated in the future are left out, because they would be kept instead of new backups.
+        """
         found = []
         for match in filter(None, map(_NAME.fullmatch, self._disk.names())):
             if match[2] == self._node and self._cluster in ("", match[3]):
@@ -64,31 +68,34 @@ class BackupFolder:
         return sorted(each for each in found if each.taken_s <= now_s)
 
     def begin(self, size_bytes: int, data_dir: Path, reserve_bytes: int) -> None:
-        """Starts a file of this size. On the disk of `data_dir`, it must leave `reserve_bytes` free."""
+        """Starts a backup file, after checking that the disk has room for `size_bytes`.
+
+        If the folder is on the same disk as `data_dir`, another `reserve_bytes` must remain free.
+        """
         assert self._cluster
         self.discard()
         own = shutil.disk_usage(self._disk.folder)
-        # Devices would differ between subvolumes of one disk.
+        # Recognise a shared disk by its size, because the subvolumes of one disk have different device numbers.
         shared = own.total == shutil.disk_usage(data_dir).total
-        # Some network file systems report no size.
+        # Skip the check on network file systems that report no size.
         if own.total and own.free < size_bytes + shared * reserve_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._disk.append(self._draft, b"")
 
     def add(self, content: bytes) -> None:
-        """Appends to the file, and syncs it: a sync of the journal could otherwise have to wait for all of it."""
+        """Appends a chunk and syncs it at once, so that a sync of the journal never waits for a whole backup."""
         self._disk.append(self._draft, content)
         self._disk.sync(self._draft)
 
     def read_back(self) -> Path:
-        """Ends the file, and verifies its checksum; returns where it is. Also raises DamageError."""
+        """Closes the file, verifies its checksum, and returns its path. Raises DamageError if the file is damaged."""
         self._disk.close(self._draft)
         self._uncache()
         SnapshotStore(self._disk).check(self._draft)
         return self._disk.folder / self._draft
 
     def finish(self, taken_s: float, revision: int) -> Backup:
-        """Gives the file its name."""
+        """Renames the completed file to its final name."""
         taken = datetime.fromtimestamp(int(taken_s), UTC)
         name = f"{taken:{_TIME}}-{self._node}-{self._cluster}-r{revision}.snapshot"
         self._disk.rename(self._draft, name)
@@ -96,13 +103,13 @@ class BackupFolder:
         return Backup(taken.timestamp(), name)
 
     def _uncache(self) -> None:
-        """Makes the next read come from the disk, where the system can."""
+        """On Linux, drops the file from the page cache, so that the next read comes from the disk."""
         if sys.platform == "linux":
             with open(self._disk.folder / self._draft, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def discard(self) -> None:
-        """Removes an unfinished file, also one from before a crash. Never raises."""
+        """Removes the unfinished file, even if an earlier process left it behind. Never raises."""
         with contextlib.suppress(OSError):
             self._disk.remove(self._draft)
 

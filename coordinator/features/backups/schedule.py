@@ -29,7 +29,7 @@ LOOK_S = 60.0
 """How often the folder is listed, to notice that files are gone or that the clock was set."""
 PAUSE_S_MIN = 1.0
 PAUSE_S_MAX = 300.0
-"""The pause after a failure doubles between these, up to the interval of backups."""
+"""The retry delay doubles from `PAUSE_S_MIN` up to this limit or the backup interval, whichever is shorter."""
 
 ResultT = TypeVar("ResultT")
 ArgumentsT = TypeVarTuple("ArgumentsT")
@@ -38,14 +38,14 @@ log = structlog.get_logger()
 
 
 def setup(host: Host) -> None:
-    """Registers the task."""
+    """Registers the task that takes backups."""
     schedule = Schedule(host)
     host.on_stop(schedule.close)
     host.task("backups", schedule.run)
 
 
 def next_slot_s(after_s: float, interval_s: int, place: int, members: int) -> float:
-    """Returns when a member's next backup is due. Members take turns, as a snapshot slows one down."""
+    """Returns when a member's next backup is due. Members take turns, as a snapshot slows a member down."""
     return after_s + interval_s - (after_s - place * interval_s // members) % interval_s
 
 
@@ -87,9 +87,12 @@ class Schedule:
         self._status = host.measures.backups = BackupStatus(self._interval_s)
         self._trial = Trial()
         self._untried = ""
-        """Why the newest backup was not loaded."""
+        """Why the newest backup could not be test-loaded; empty if it was tested."""
         self._thread = ThreadPoolExecutor(1, "backup")
-        """Its own, as a file server may hang. It also keeps the order of the steps when one is cancelled."""
+        """A dedicated thread for file operations, because a network file system may hang.
+
+        A single thread also keeps the operations in order when the task that awaits one of them is cancelled.
+        """
 
     async def run(self) -> NoReturn:
         """Takes backups until it is cancelled."""
@@ -105,7 +108,7 @@ class Schedule:
             await asyncio.sleep(wait_s)
 
     def close(self) -> None:
-        """Lets the thread end."""
+        """Kills a running test of a backup, and shuts down the thread without waiting for it."""
         self._trial.close()
         self._thread.shutdown(wait=False)
 
@@ -139,7 +142,8 @@ class Schedule:
 
     async def _write(self, folder: BackupFolder, taken_s: float) -> Backup:
         try:
-            # First with the size of the last snapshot, so that a folder that can't be used costs no new one.
+            # First test the folder with the size of the last snapshot, so that no new snapshot is taken for an unusable
+            # folder.
             await self._begin(folder, self._node.consensus_status.snapshot_size_bytes)
             async with self._node.save() as save:
                 await self._begin(folder, save.file.size)
@@ -153,7 +157,7 @@ class Schedule:
             raise
 
     async def _try(self, file: Path) -> None:
-        """Loads a file. If that can't be tried, the file is still better than none."""
+        """Test-loads a backup. If the test can't run, the backup is kept anyway, and the reason is reported."""
         reason = await self._on_thread(self._trial.run, file, self._node.state.size_bytes)
         self._untried = reason and (
             f"the newest backup in {self._path} has the right checksum, but was not loaded, as {reason}"

@@ -17,15 +17,18 @@ class BackupSettings(Section):
 
     backup_dir: str = text(
         "",
-        "An existing folder into which this node writes backups regularly; empty: it takes none.",
+        "An existing folder into which this node regularly writes backups. If the setting is empty, the node takes "
+        "no backups.",
         metavar="DIR",
     )
     backup_interval_ms: int = timing(
         3_600_000, "How often a node with `backup_dir` takes a backup.", least=1_000
     )
-    backup_files_min: int = limit(24, "The newest backups of a node that are kept.")
+    backup_files_min: int = limit(24, "How many of its newest backups a node keeps.")
     backup_days_min: int = limit(
-        7, "Days of which a node also keeps its first backup, in UTC.", least=0
+        7,
+        "The number of recent days (in UTC) for which a node also keeps the day's first backup.",
+        least=0,
     )
 
     def check(self, settings: Settings) -> None:

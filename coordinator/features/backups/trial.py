@@ -22,27 +22,28 @@ from coordinator.state.machine import StateMachine
 from coordinator_common.sizes import size_text
 
 PYTHON_BYTES = 64 << 20
-"""The memory of the process without a state."""
+"""The memory that the test process needs before it loads a state."""
 EXIT_UNLOADABLE = 3
 EXIT_UNREADABLE = 4
 EXIT_NO_MEMORY = 5
 
 
 class Unloadable(Exception):
-    """A file has the right checksum, but no cluster could be restored from it."""
+    """Raised if a backup has the right checksum, but no cluster could be restored from it."""
 
 
 class Trial:
-    """Runs one such process at a time."""
+    """Runs the process that test-loads a backup. Only one such process runs at a time."""
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[str] | None = None
         self._closed = False
 
     def run(self, file: Path, state_size_bytes: int) -> str:
-        """Blocks until a file is loaded. Returns why that could not be tried; empty: it was.
+        """Test-loads a backup, and blocks until the test ends.
 
-        Raises Unloadable, or OSError if the file can't be read.
+        Returns an empty string if the backup was loaded, or the reason why the test could not run. Raises Unloadable if
+        the backup is unusable, or OSError if the file can't be read.
         """
         needed_bytes = PYTHON_BYTES + 2 * state_size_bytes
         if (free_bytes := free_memory_bytes()) is not None and free_bytes < needed_bytes:
@@ -70,14 +71,14 @@ class Trial:
         return ""
 
     def close(self) -> None:
-        """Kills the process, also one that is just being started."""
+        """Kills the process, even if it is just being started."""
         self._closed = True
         if self._process is not None:
             self._process.kill()
 
 
 def load(file: Path) -> None:
-    """Builds the state in a snapshot file. Raises Unloadable, OSError or MemoryError."""
+    """Restores a state machine from a snapshot file. Raises Unloadable, OSError or MemoryError."""
     store, machine = SnapshotStore(LocalDisk(file.parent)), StateMachine()
     try:
         machine.restore(machine.prepare(store.slices(store.check(file.name))))
@@ -90,8 +91,8 @@ def load(file: Path) -> None:
 
 
 def main() -> None:
-    """Loads the file that the argument names."""
-    # The node comes first, for processors and for memory.
+    """Loads the file that the command line names."""
+    # Lower this process's CPU priority, and let the OOM killer choose it rather than the node.
     os.nice(10)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")

@@ -45,11 +45,13 @@ from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_ne
 
 CHANGES_MAX = 1000
 
-DocumentKey = Annotated[str, Meta(description="The key of one document.")]
+DocumentKey = Annotated[
+    str, Meta(description="The key of the one document that the request applies to.")
+]
 
 
 def _selector(application: str, key: str | UnsetType) -> Selector:
-    """Returns all keys of an application, or one of them. Raises RequestError."""
+    """Returns a selector for all keys of an application, or only for `key` if it is given. Raises RequestError."""
     if isinstance(key, UnsetType):
         return with_prefix(prefix_of(application).encode())
     if not key.startswith(prefix_of(application)):
@@ -69,7 +71,7 @@ class HistoryQuery(Struct, kw_only=True):
 
     application: ApplicationName
     limit: Annotated[int, Meta(ge=1, le=CHANGES_MAX)] = 100
-    before: Annotated[Revision, Meta(description="Only changes before this revision.")] = 0
+    before: Annotated[Revision, Meta(description="Return only changes before this revision.")] = 0
 
 
 class ChangedKey(Struct, kw_only=True):
@@ -80,22 +82,25 @@ class ChangedKey(Struct, kw_only=True):
 
 
 class Change(Struct, kw_only=True):
-    """All changes of one revision."""
+    """All changes of an application's configuration in one revision."""
 
     revision: int
     time: str | UnsetType = UNSET
-    author: Annotated[str, Meta(description="The user who made it.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who made the change.")] | UnsetType = UNSET
     keys: list[ChangedKey]
 
 
 class Changes(Struct, kw_only=True):
-    """The changes of an application that are kept, the newest first. Fewer than the limit if they are large."""
+    """The retained changes of an application's configuration, newest first.
+
+    The list may be shorter than `limit` if the changes affect many keys.
+    """
 
     changes: list[Change]
 
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
-    """Returns who changed the configuration of an application, when, and what."""
+    """Lists the changes of an application's configuration, each with its author, its time and the changed keys."""
     await call.read()
     changes = call.node.state.changes(_selector(query.application, UNSET), query.before)
     if isinstance(changes, Failure):
@@ -116,20 +121,26 @@ async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
 
 
 class DifferenceQuery(Struct, kw_only=True):
-    """Which states to compare."""
+    """Parameters for comparing an application's configuration at two revisions."""
 
     application: ApplicationName
-    start: Annotated[Revision, Meta(description="The revision before.")] = msgspec.field(
-        name="from"
+    start: Annotated[Revision, Meta(description="The older of the two revisions to compare.")] = (
+        msgspec.field(name="from")
     )
-    end: Annotated[Revision, Meta(description="The revision after; 0: now.")] = msgspec.field(
-        name="to", default=0
-    )
+    end: Annotated[
+        Revision,
+        Meta(
+            description="The newer of the two revisions to compare. 0 means the current revision."
+        ),
+    ] = msgspec.field(name="to", default=0)
     key: DocumentKey | UnsetType = UNSET
 
 
 class Difference(Struct, kw_only=True):
-    """A document that differs. Text that is missing: it did not exist, or is no UTF-8."""
+    """A document that differs between two revisions.
+
+    `before` or `after` is missing if the document did not exist at that revision, or was not UTF-8 text.
+    """
 
     key: str
     before: str | UnsetType = UNSET
@@ -137,14 +148,14 @@ class Difference(Struct, kw_only=True):
 
 
 class Differences(Struct, kw_only=True):
-    """What differs between two revisions."""
+    """The documents that differ between two revisions."""
 
     differences: list[Difference]
     etag: ETag
 
 
 async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
-    """Returns the documents of an application that differ between two revisions, before and after."""
+    """Returns the documents of an application that differ between two revisions, with their text at both revisions."""
     await call.read()
     selector = _selector(query.application, query.key)
     before, after = (read_all(call.node, selector, each) for each in (query.start, query.end))
@@ -169,7 +180,7 @@ def _values(kvs: Sequence[KeyValue]) -> dict[bytes, bytes]:
 
 
 class Rollback(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Where to go back to."""
+    """The revision to roll back to, and optionally the one document to roll back."""
 
     revision: Revision
     key: DocumentKey | UnsetType = UNSET
@@ -186,7 +197,8 @@ class RolledBack(Struct, kw_only=True):
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
     """Restores an application, or one document, as it was at a revision, in one transaction.
 
-    Deleted documents of sessions don't return. `If-Match` takes the `etag` of the diff from that revision.
+    A deleted document that belonged to a session is not restored. `If-Match` takes the `etag` that the `diff` route
+    returns for the same revision.
     """
     selector = _selector(query.application, body.key)
     for _ in range(ATTEMPTS_MAX):
@@ -194,7 +206,8 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
         revision = call.node.state.revision
         now = read_all(call.node, selector)
         Conditions.of(call.request).require(etag_of_keys(now))
-        # A document of a session would return without it, and never end.
+        # Skip deleted documents that belonged to a session. They would be restored without the session, and so would
+        # never expire.
         present = {kv.key for kv in now}
         then = [
             kv
@@ -228,25 +241,51 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
 
 
 class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Who gets the next version of a document. What is missing stays as it is."""
+    """A change of a rollout, which decides which programs get the next version of a document.
+
+    Omitted fields keep their current values, unless `value` starts a new rollout.
+    """
 
     key: DocumentKey
     value: (
-        Annotated[str, Meta(description="The next version; only needed to begin.")] | UnsetType
+        Annotated[
+            str,
+            Meta(
+                description="The text of the document's next version. It is needed only to start a rollout."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     percent: (
         Annotated[
-            float, Meta(ge=0, le=100, description="100: all programs, which ends the rollout.")
+            float,
+            Meta(
+                ge=0,
+                le=100,
+                description="The percentage of programs that get the next version. 100 makes that version the "
+                "current document, and ends the rollout.",
+            ),
         ]
         | UnsetType
     ) = UNSET
     labels: (
-        Annotated[dict[str, str], Meta(description="Instances with all these labels.")] | UnsetType
+        Annotated[
+            dict[str, str],
+            Meta(
+                description="Instances that have all these labels get the next version, regardless of `percent`."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
-    cancel: Annotated[bool, Meta(description="Nobody gets it; the rollout ends.")] = False
+    cancel: Annotated[bool, Meta(description="Ends the rollout and discards the next version.")] = (
+        False
+    )
     overwrite: Annotated[
         bool,
-        Meta(description="With 100 %: replace the document even if that undoes later changes."),
+        Meta(
+            description="When `percent` is 100, replace the document even if that undoes changes that were made "
+            "since the rollout began."
+        ),
     ] = False
 
 
@@ -261,10 +300,10 @@ class RolloutReply(Struct, kw_only=True):
 
 
 async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
-    """Gives the next version of a document to some programs first, then to more, and to all.
+    """Starts, changes or ends a rollout, which gives the next version of a document to some programs first.
 
-    If the document has changed since the rollout began, and the next version lacks that change, 100 % is refused with
-    `DOCUMENT_CHANGED`. `If-Match` takes the `etag` of the document's `next`.
+    If the document has changed since the rollout began, and the next version lacks that change, setting `percent` to
+    100 fails with `DOCUMENT_CHANGED`. `If-Match` takes the document's `next.etag` from `GET /config/{application}`.
     """
     place = _document_place(query.application, body.key)
     call.node.require(Put((body.key + NEXT).encode(), b""))
@@ -337,7 +376,7 @@ def _document_place(application: str, key: str) -> Place:
 
 
 def _change(before: NextVersion | None, wanted: Rollout) -> NextVersion:
-    """Returns a next version after a request. Raises RequestError if there is none."""
+    """Applies a request to a rollout, and returns the result. Raises RequestError if there is no next version."""
     if not isinstance(wanted.value, UnsetType):
         before = NextVersion(wanted.value)
     elif before is None:
@@ -356,13 +395,15 @@ def _change(before: NextVersion | None, wanted: Rollout) -> NextVersion:
 
 
 class Fault(Struct, kw_only=True):
-    """A program that keeps its settings, because newer documents don't fit it."""
+    """A report from a program that keeps its previous settings, because it can't use the newest documents."""
 
     instance: str
     profiles: list[str] = []
     label: str = ""
     error: str
-    since_ms: Annotated[int, Meta(description="Since 1970.")] = 0
+    since_ms: Annotated[
+        int, Meta(description="The time at which the fault began, in milliseconds since 1970.")
+    ] = 0
 
 
 class Faults(Struct, kw_only=True):
@@ -378,7 +419,7 @@ async def list_faults(call: HttpCall, query: ApplicationPath) -> Faults:
 
 
 def read_faults(node: Node, application: str) -> list[Fault]:
-    """Returns what programs have reported. Raises RequestError."""
+    """Returns the faults that an application's programs have reported. Raises RequestError."""
     found = []
     for kv in read_all(node, with_prefix(faults_of(application).encode())):
         try:

@@ -21,9 +21,15 @@ from coordinator_common.configuration.rollouts import NEXT, read_next
 
 
 class CheckQuery(Struct, kw_only=True):
-    """What a value is meant for."""
+    """Parameters for validating a document."""
 
-    key: Annotated[bytes, Meta(min_length=1, description="Such as `/config/orders/prod.yaml`.")]
+    key: Annotated[
+        bytes,
+        Meta(
+            min_length=1,
+            description="The key that the document would be written to, such as `/config/orders/prod.yaml`.",
+        ),
+    ]
 
 
 def _may_write(node: UserNode, query: CheckQuery) -> None:
@@ -45,7 +51,7 @@ async def check_document(call: HttpCall, query: CheckQuery, body: bytes) -> Revi
         return await _review(call, key, body)
     if (following := read_next(body)) is None:
         return Review(fault="this is no next version of a document")
-    # Its lines are not those of the key's value.
+    # Report no line number, because the lines of the embedded document are not the lines of the key's value.
     return Review(fault=(await _review(call, key, following.document.encode())).fault)
 
 

@@ -35,7 +35,7 @@ from coordinator_common.configuration.profiles import NO_PLATFORM, PLATFORMS
 from coordinator_common.configuration.rollouts import NEXT, Program, read_next
 from coordinator_common.configuration.sources import Request
 
-ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
+ApplicationName = Annotated[str, Meta(min_length=1, description="The name of the application.")]
 
 
 class Application(Struct, kw_only=True):
@@ -45,7 +45,9 @@ class Application(Struct, kw_only=True):
     profiles: list[str]
     labels: list[str]
     documents: Annotated[int, Meta(description="The number of documents and single values.")]
-    revision: Annotated[int, Meta(description="That of the last change.")]
+    revision: Annotated[
+        int, Meta(description="The revision of the most recently written document or single value.")
+    ]
 
 
 class Applications(Struct, kw_only=True):
@@ -75,7 +77,7 @@ async def list_applications(call: HttpCall) -> Applications:
 async def by_application(
     node: UserNode, kvs: list[KeyValue]
 ) -> dict[str, list[tuple[Place, KeyValue]]]:
-    """Returns the documents and single values among some keys, by the names of their applications."""
+    """Returns the documents and single values among some keys, grouped by application."""
     found: dict[str, list[tuple[Place, KeyValue]]] = {}
     slicer = TimeSlicer(node.user)
     for kv in kvs:
@@ -87,42 +89,62 @@ async def by_application(
 
 
 class ApplicationPath(Struct, kw_only=True):
-    """Which application."""
+    """The path parameter that names an application."""
 
     application: ApplicationName
 
 
 class NextReply(Struct, kw_only=True):
-    """The next version of a document."""
+    """The next version of a document, which a rollout gives to some programs first."""
 
     value: str
-    percent: Annotated[float, Meta(description="The share of all instances that have it.")]
-    labels: Annotated[dict[str, str], Meta(description="Instances with all these have it, too.")]
+    percent: Annotated[
+        float, Meta(description="The percentage of instances that get the next version.")
+    ]
+    labels: Annotated[
+        dict[str, str],
+        Meta(
+            description="Instances that have all these labels get the next version, regardless of `percent`."
+        ),
+    ]
     revision: int
     etag: ETag
 
 
 class Document(Struct, kw_only=True):
-    """A document, or a single value."""
+    """A configuration document, or a single property that is stored in a key of its own."""
 
     key: str
     profile: str
     label: str
-    format: Annotated[str, Meta(description="Such as `yaml`.")] | UnsetType = UNSET
-    name: Annotated[str, Meta(description="The property, for a single value.")] | UnsetType = UNSET
+    format: (
+        Annotated[str, Meta(description="The format of the document, such as `yaml`.")] | UnsetType
+    ) = UNSET
+    name: (
+        Annotated[
+            str,
+            Meta(
+                description="The name of the property, if the key holds a single value instead of a document."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
     revision: int
     time: str | UnsetType = UNSET
-    author: Annotated[str, Meta(description="Who wrote it last.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who last wrote the key.")] | UnsetType = UNSET
     schema: (
-        Annotated[str, Meta(description="The key of its JSON Schema, if it has one.")] | UnsetType
-    ) = UNSET
-    next: (
-        Annotated[NextReply, Meta(description="The version that some programs already have.")]
+        Annotated[str, Meta(description="The key of the document's JSON Schema, if it has one.")]
         | UnsetType
     ) = UNSET
-    error: Annotated[str, Meta(description="Why it can't be read.")] | UnsetType = UNSET
+    next: (
+        Annotated[
+            NextReply, Meta(description="The document's next version, if a rollout is in progress.")
+        ]
+        | UnsetType
+    ) = UNSET
+    error: Annotated[str, Meta(description="Why the document can't be parsed.")] | UnsetType = UNSET
 
 
 class Documents(Struct, kw_only=True):
@@ -132,7 +154,10 @@ class Documents(Struct, kw_only=True):
 
 
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
-    """Returns the documents and single values of an application that the user may read. Write them as keys."""
+    """Returns the documents and single values of an application that the user may read.
+
+    To change a document, write its key.
+    """
     await call.read()
     kvs = readable_keys(call.node, prefix_of(query.application))
     check_size(kvs)
@@ -161,7 +186,7 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
 
 
 async def fault_in(call: HttpCall, place: Place, kv: KeyValue) -> str:
-    """Returns why a document can't be read; empty: it can. Raises RequestError."""
+    """Returns why a document can't be parsed, or an empty string if it is valid. Raises RequestError."""
     try:
         await run(call, jobs.check_document, place.format, kv.value)
     except RequestError as error:
@@ -186,17 +211,23 @@ def _document(place: Place, kv: KeyValue) -> Document:
 
 
 class MergedQuery(Struct, kw_only=True):
-    """Whose configuration."""
+    """Parameters that describe the program whose configuration is merged."""
 
     application: ApplicationName
-    profile: Annotated[str, Meta(description="One, or several with commas: the last one wins.")] = (
-        DEFAULT_PROFILE
-    )
+    profile: Annotated[
+        str,
+        Meta(
+            description="The active profiles, separated by commas. Later profiles take precedence."
+        ),
+    ] = DEFAULT_PROFILE
     label: str = DEFAULT_LABEL
     platform: Annotated[
         str, Meta(description="The cloud platform of the program, such as `kubernetes`.")
     ] = NO_PLATFORM
-    next: Annotated[bool, Meta(description="With the next versions of documents.")] = False
+    next: Annotated[
+        bool,
+        Meta(description="Use the next version of each document that has a rollout in progress."),
+    ] = False
     placeholders: Annotated[
         bool, Meta(description="Leave placeholders such as `${port}` as they are.")
     ] = False
@@ -210,20 +241,34 @@ class Property(Struct, kw_only=True):
 
 
 class Merged(Struct, kw_only=True):
-    """What a program gets."""
+    """The merged configuration that a program receives."""
 
-    revision: Annotated[int, Meta(description="That of the last change of these applications.")]
+    revision: Annotated[
+        int,
+        Meta(
+            description="The revision of the most recently written key of the application's own or the shared "
+            "configuration."
+        ),
+    ]
     sources: Annotated[
-        list[str], Meta(description="Documents; the one with the highest precedence first.")
+        list[str],
+        Meta(
+            description="The names of the merged documents, from the highest precedence to the lowest."
+        ),
     ]
     properties: Annotated[
-        dict[str, Property], Meta(description="By flat names such as `server.hosts[0]`.")
+        dict[str, Property],
+        Meta(
+            description="Maps each property's flat name, such as `server.hosts[0]`, to its value and source."
+        ),
     ]
-    settings: Annotated[dict[str, Any], Meta(description="The same as one document.")]
+    settings: Annotated[
+        dict[str, Any], Meta(description="The merged properties as one nested document.")
+    ]
 
 
 async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
-    """Returns the configuration of a program: its documents, merged."""
+    """Returns the configuration that a program receives, merged from all documents that apply to the program."""
     if query.platform not in PLATFORMS:
         raise invalid("platform", f"must be one of {', '.join(PLATFORMS)}")
     profiles, program = jobs.profiles_in(query.profile), Program(early=query.next)
@@ -236,7 +281,7 @@ async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
     return Merged(
         revision=found.revision,
         sources=sources,
-        # They are encoded already.
+        # The job has already encoded these two fields as JSON.
         properties=cast(Any, Raw(properties)),
         settings=cast(Any, Raw(settings)),
     )

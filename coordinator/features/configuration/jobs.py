@@ -24,7 +24,7 @@ from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import budgeted
 
 SIZE_BYTES_MAX = 32 * 1024 * 1024
-"""The keys that one request reads, and its answer."""
+"""The maximum total size of the keys and values that one request reads, and the maximum size of its answer."""
 
 Entries = list[tuple[bytes, bytes]]
 """Keys with their values."""
@@ -34,7 +34,7 @@ ResultT = TypeVar("ResultT")
 
 
 def job(function: Callable[Arguments, ResultT]) -> Callable[Arguments, ResultT]:
-    """Gives a function the budget for documents, and makes it raise RequestError for invalid ones."""
+    """Decorates a job: limits its work with `budgeted`, and turns errors in documents into RequestError."""
 
     @wraps(function)
     def run(*arguments: Arguments.args, **named: Arguments.kwargs) -> ResultT:
@@ -51,14 +51,14 @@ def job(function: Callable[Arguments, ResultT]) -> Callable[Arguments, ResultT]:
 
 
 def checked(answer: bytes) -> bytes:
-    """Returns an answer. Raises RequestError if it is too large."""
+    """Returns `answer` unchanged. Raises RequestError if it is too large."""
     if len(answer) > SIZE_BYTES_MAX:
         raise too_many_bytes("the size of the answer", len(answer), SIZE_BYTES_MAX)
     return answer
 
 
 def profiles_in(text: str) -> tuple[str, ...]:
-    """Returns the profiles in a list with commas. Raises RequestError."""
+    """Returns the profiles in a comma-separated list. Raises RequestError."""
     found = split_profiles([text])
     if not all(found):
         raise invalid("profile", "is empty, or has an empty part")
@@ -75,7 +75,11 @@ def check_document(format: str, content: bytes) -> None:
 
 @job
 def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str], bytes, bytes]:
-    """Returns the titles of a program's sources, and as JSON its properties with their sources, and its settings."""
+    """Merges the documents of a program.
+
+    Returns the titles of the sources, the JSON of the flat properties with their sources, and the JSON of the nested
+    settings.
+    """
     sources = find_sources(entries, request)
     found = Merged(sources, resolve=resolve)
     properties = {}
@@ -89,7 +93,10 @@ def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str]
 
 
 def review_document(key: bytes, content: bytes, entries: Entries) -> tuple[str, int, list[str]]:
-    """Returns the fault of a document with its line, and warnings. `entries`: the keys of its application."""
+    """Validates a document, and returns an error message (empty if it is valid), the error's line, and warnings.
+
+    `entries` are the current keys and values of the document's application.
+    """
     place = place_of(key)
     assert place is not None
     before = dict(entries)

@@ -24,27 +24,41 @@ from coordinator_common.configuration.keys import ROOT, Place, faults_of, progra
 from coordinator_common.configuration.rollouts import NEXT
 
 CHECKING_S = 0.5
-"""After this time, a request begins to parse no further document, and leaves them to the next one."""
+"""The time that one request may spend on parsing documents. The remaining documents are left to later requests."""
 REMEMBERED_MAX = 50_000
-"""Documents of which it is known whether they can be read."""
+"""The maximum number of documents whose parse results are cached."""
 
 
 class ApplicationRow(Struct, kw_only=True):
-    """An application, as far as the user may read its keys."""
+    """A summary of an application's configuration. It covers only the keys that the caller may read."""
 
     name: str
     documents: int
     profiles: list[str]
-    unreadable: Annotated[int, Meta(description="Documents that can't be parsed.")]
-    unchecked: Annotated[int, Meta(description="Documents that only a later request will parse.")]
-    rollouts: Annotated[int, Meta(description="Documents that have a next version.")]
+    unreadable: Annotated[int, Meta(description="The number of documents that can't be parsed.")]
+    unchecked: Annotated[
+        int,
+        Meta(
+            description="The number of documents that this request had no time to parse. A later request will parse "
+            "them."
+        ),
+    ]
+    rollouts: Annotated[
+        int, Meta(description="The number of documents with a rollout in progress.")
+    ]
     programs: Annotated[
         int | None,
-        Meta(description="The programs that report a version; null if the user may not know."),
+        Meta(
+            description="The number of running programs whose version of the configuration is tracked, or null "
+            "if the caller may not read their reports."
+        ),
     ]
     faults: Annotated[
         int | None,
-        Meta(description="The programs that report a fault; null if the user may not know."),
+        Meta(
+            description="The number of programs that can't use the newest documents, or null if the caller may "
+            "not read their reports."
+        ),
     ]
     time: Annotated[str, Meta(description="The time of the last change.")] | UnsetType = UNSET
     author: str | UnsetType = UNSET
@@ -57,11 +71,11 @@ class ApplicationRows(Struct, kw_only=True):
 
 
 class Overview:
-    """The endpoint."""
+    """The endpoint for the table of applications."""
 
     def __init__(self) -> None:
         self._readable: dict[bytes, tuple[int, bool]] = {}
-        """By the key of a document: the revision that was parsed, and the result."""
+        """Maps each document's key to the revision that was last parsed, and to whether that revision was valid."""
         self.endpoints = (Endpoint("GET", "/overview/config", self.list_application_rows),)
 
     async def list_application_rows(self, call: HttpCall) -> ApplicationRows:
@@ -96,7 +110,7 @@ class Overview:
     async def _is_readable(
         self, call: HttpCall, place: Place, kv: KeyValue, until_s: float
     ) -> bool | None:
-        """Returns whether a document can be parsed; None: there is no time left to find out."""
+        """Returns whether a document can be parsed, or None if there is no time left to find out."""
         if not place.format:
             return True
         revision, readable = self._readable.get(kv.key, (0, False))
@@ -111,7 +125,7 @@ class Overview:
 
 
 def _count(node: UserNode, prefix: str) -> int | None:
-    """Returns the number of keys with a prefix; None: the user may not read them all."""
+    """Returns the number of keys with a prefix, or None if the user may not read them all."""
     keys = Range(with_prefix(prefix.encode()), count_only=True)
     if node.rights.missing(keys) is not None:
         return None

@@ -35,19 +35,27 @@ from coordinator_common.configuration.keys import (
 from coordinator_common.configuration.reports import Report, Version, version_of
 
 REPORT_BYTES_MAX = 16 * 1024
-"""Larger values are no reports."""
+"""The maximum size of a program's report. Larger values are ignored."""
 
 
 class RunningProgram(Struct, kw_only=True):
-    """A program that follows its configuration."""
+    """A running program, with the version of the configuration that it uses."""
 
     instance: str
     profiles: tuple[str, ...]
     label: str
-    revision: Annotated[int, Meta(description="That of the newest document that it has.")]
-    current: Annotated[bool, Meta(description="Whether it has all changes so far.")]
-    next: Annotated[tuple[str, ...], Meta(description="The documents whose next versions it uses.")]
-    time: Annotated[str, Meta(description="When it reported that.")] | UnsetType = UNSET
+    revision: Annotated[
+        int, Meta(description="The revision of the newest document that the program has loaded.")
+    ]
+    current: Annotated[bool, Meta(description="Whether the program has loaded all changes so far.")]
+    next: Annotated[
+        tuple[str, ...],
+        Meta(description="The documents whose next versions the program uses during a rollout."),
+    ]
+    time: (
+        Annotated[str, Meta(description="The time at which the program's version was recorded.")]
+        | UnsetType
+    ) = UNSET
     error: (
         Annotated[str, Meta(description="Why the last refresh of a Spring program failed.")]
         | UnsetType
@@ -55,13 +63,13 @@ class RunningProgram(Struct, kw_only=True):
 
 
 class RunningPrograms(Struct, kw_only=True):
-    """Programs that use `client.config` or ask for refresh requests, by their names."""
+    """The programs that use `client.config` or ask for Spring refresh requests, sorted by instance name."""
 
     programs: list[RunningProgram]
 
 
 class Programs:
-    """The endpoint. It reads the records of refreshes through `system`, which has all rights."""
+    """The endpoint that lists programs. It reads refresh records through `system`, which has all rights."""
 
     def __init__(self, system: Node) -> None:
         self._system = system
@@ -70,8 +78,8 @@ class Programs:
     async def list_programs(self, call: HttpCall, query: ApplicationPath) -> RunningPrograms:
         """Returns the running programs of an application, and which version of its configuration each one has.
 
-        Shared documents only count if the user may read them. Spring programs are only listed if the user may
-        discover their service.
+        Documents that all applications share are considered only if the user may read them. Spring programs are only
+        listed if the user may discover their service.
         """
         await call.read()
         node, names = call.node, [query.application]

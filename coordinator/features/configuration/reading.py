@@ -26,7 +26,7 @@ ResultT = TypeVar("ResultT")
 INLINE_STEPS_MAX = 6000
 """The most steps that a job may take on the event loop. A job that needs more is begun again in a worker process."""
 LIMIT_S = 30.0
-"""The CPU time limit of a job in a worker process. It is above the time that the limits on parsing documents allow."""
+"""The CPU time limit of a job in a worker process. A job normally reaches the limits on parsing documents earlier."""
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class Found:
 
     entries: Entries
     revision: int
-    """That of the newest key; 0: there is none."""
+    """The revision of the most recently written key, or 0 if there are no keys."""
 
 
 def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
@@ -44,7 +44,10 @@ def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
 
 
 def readable_keys(node: UserNode, prefix: str) -> list[KeyValue]:
-    """Returns the keys with a prefix that the user may read. Raises RequestError if there can be none."""
+    """Returns the keys with a prefix that the user may read.
+
+    Raises RequestError if the user may read nothing under the prefix, or if there are too many keys.
+    """
     kvs: list[KeyValue] = []
     for part in node.require_some(Access.READ, with_prefix(prefix.encode())):
         kvs += read_all(node, part)
@@ -77,7 +80,7 @@ def check_size(kvs: Iterable[KeyValue]) -> None:
 
 
 async def run(call: HttpCall, job: Callable[..., ResultT], *arguments: Any) -> ResultT:
-    """Returns the result of a job (see `jobs.py`), from a worker process unless it is small. Raises RequestError."""
+    """Runs a job from `jobs.py`, on the event loop if it is short and else in a worker. Raises RequestError."""
     await TimeSlicer(call.node.user).pause()
     with suppress(OverBudget), limited(INLINE_STEPS_MAX):
         return job(*arguments)

@@ -50,10 +50,10 @@ from coordinator_common.configuration.reports import Version, version_of
 from coordinator_common.webhook_keys import parse_url
 
 RETRY_S = 1.0
-"""The pause after the first failure. It doubles with each further one, up to `RETRY_S_MAX`."""
+"""The pause after the first failure. It doubles with each further failure, up to `RETRY_S_MAX`."""
 RETRY_S_MAX = 10.0
 PATIENCE_MAX = 6
-"""A program that fails gets more time with each attempt, up to this multiple of `webhook_request_ms`."""
+"""The timeout of a refresh grows with each failed attempt, up to this multiple of `webhook_request_ms`."""
 KEEP_S = 120.0
 """How long a record is kept after its instance has gone."""
 CONCURRENT_MAX = 16
@@ -64,7 +64,7 @@ log = structlog.get_logger()
 
 
 def setup(host: Host) -> None:
-    """Tells Spring programs of changes."""
+    """Registers the tasks that notify Spring programs of changes."""
     system = host.acting_as(SYSTEM)
     Refresher(system.node, system.catalog, host.settings).register(host)
 
@@ -124,7 +124,7 @@ class Versions:
 
 
 class Refresher:
-    """Follows the configuration, and tells the programs that it is for."""
+    """Follows the configuration, and sends refresh requests to the programs that a change affects."""
 
     def __init__(self, node: Node, services: CheckedServices, settings: Settings) -> None:
         self._node = node
@@ -134,7 +134,7 @@ class Refresher:
             WebhookNetworks(settings.of(RefreshSettings).refresh_networks), "refreshes"
         )
         self._versions = Versions()
-        # Retries have turns of their own, so that programs that hang don't keep delaying the others.
+        # Retries have their own concurrency limit, so that hanging programs don't keep delaying other programs.
         self._turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._retry_turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._wakes: dict[tuple[str, str], asyncio.Event] = {}
@@ -171,7 +171,7 @@ class Refresher:
             self._services.unsubscribe(subscription)
 
     def _programs_in(self, step: Step | None) -> Iterator[tuple[str, str]]:
-        """Yields the service and id of the programs that a step changes or, without a step, of all programs."""
+        """Yields the service and id of each program that a catalog update affects, or of all if `step` is None."""
         if step is not None:
             instances = [each for c in step.changes for each in (c.before, c.after) if each]
         else:
@@ -186,7 +186,7 @@ class Refresher:
         yield from ((each.service, each.id) for each in instances if PATH in each.metadata)
 
     async def _keep_current(self, service: str, id: str) -> None:
-        """Refreshes a program whenever it is behind, until it has been gone for `KEEP_S`."""
+        """Refreshes a program whenever its configuration is outdated, until it has been unregistered for `KEEP_S`."""
         key, wake = record_key(service, id), self._wakes[service, id]
         record, failures = read_record(self._node.state.get(key)), 0
         while True:
@@ -217,7 +217,7 @@ class Refresher:
         return found if found is not None and PATH in found.metadata else None
 
     async def _refresh(self, service: str, id: str, record: Record, failures: int) -> Record:
-        """Sends one request to a program if it is behind. Returns its new record."""
+        """Sends one refresh request if the program's configuration is outdated. Returns the program's new record."""
         instance, versions = self._instance(service, id), self._versions.of(service)
         if instance is None or not self._versions.complete:
             return record
@@ -241,14 +241,14 @@ class Refresher:
                     reason=str(error),
                 )
             return msgspec.structs.replace(record, error=str(error))
-        # A later registration may be that of another process. It gets a request too, but only once for each
-        # version, and not if this request has itself ended the registration.
+        # A later registration may come from another process, so it gets a request, too. To avoid a loop, that happens
+        # only once per version, and not if this request has itself ended the registration.
         after = self._instance(service, id)
         lasted = after is not None and after.mod_revision == instance.mod_revision
         return Record(url, versions, revision, instance.mod_revision if changed and lasted else 0)
 
     async def _write(self, operation: Put | DeleteRange) -> bool:
-        """Returns whether a write was applied."""
+        """Proposes a write, and returns whether it was applied."""
         try:
             outcome = await self._node.propose(Write(operation), self._node.timing.deadline())
         except RequestError:

@@ -13,7 +13,7 @@ from coordinator.state.model import KeyValue
 from coordinator_common.configuration.reports import Version
 
 RECORDS = b"/system/config/refreshes/"
-"""The keys end with `SERVICE/INSTANCE`."""
+"""The prefix of the records' keys. It is followed by `SERVICE/INSTANCE`."""
 RECORD_BYTES_MAX = 64 * 1024
 PATH = "refresh"
 """The entry in an instance's metadata that has the path for refresh requests."""
@@ -25,7 +25,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
     url: str = ""
     versions: dict[str, Version] = {}
-    """The versions of the program's application and of the shared one, if they have keys."""
+    """The versions of the program's application and of the shared configuration, if they have keys."""
     revision: int = 0
     """The revision of the store just before the request."""
     registration: int = 0

@@ -12,5 +12,6 @@ class RefreshSettings(Section):
     """The settings of refresh requests to Spring programs."""
 
     refresh_networks: tuple[str, ...] = networks(
-        "Networks in which Spring programs are notified of configuration changes; empty: no notifications."
+        "The networks in which Spring programs are notified of configuration changes. If the list is empty, no "
+        "program is notified."
     )

@@ -27,7 +27,7 @@ WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"
 """The media type in which each value comes with its origin. Spring programs ask for it, and accept nothing else."""
 
 SPLITS_MAX = 8
-"""Dashes in `APPLICATION-PROFILES.yml`, from the end, at which the profiles may begin."""
+"""How many of the last dashes in `APPLICATION-PROFILES.yml` are tried as the separator before the profiles."""
 
 _MERGED = re.compile(r"(.+-[^-]*)\.(yml|yaml|json|properties)")
 
@@ -107,9 +107,10 @@ class SpringGateway:
 
 
 async def _split(call: HttpCall, name: str, label: str | None) -> Asked:
-    """Returns the program that `APPLICATION-PROFILES` means. Both may contain dashes, so the documents decide.
+    """Splits `APPLICATION-PROFILES` into its two parts, both of which may contain dashes. Raises RequestError.
 
-    The last dash separates them, as in Spring's server, unless a profile with dashes fits better. Raises RequestError.
+    The last dash is the separator, as in Spring's server, unless a profile with dashes fits the stored documents
+    better.
     """
     dashes = [at for at, character in enumerate(name) if character == "-" and at][::-1]
     usual, *others = (Asked(name[:at], name[at + 1 :], label) for at in dashes[:SPLITS_MAX])
@@ -153,8 +154,8 @@ def _wants_placeholders_resolved(request: web.Request) -> bool:
 
 
 async def _tagged(request: web.Request, body: bytes, media_type: str) -> web.Response:
-    """Returns a response with an entity tag; without a body, if the client has it already."""
-    # A thread that hashes does not hold the interpreter.
+    """Returns a response with an entity tag, or status 304 if the client already has this body."""
+    # Hash a large body in a thread. hashlib releases the GIL, so the event loop keeps running.
     small = len(body) < 1 << 20
     digest = hashlib.sha256(body) if small else await asyncio.to_thread(hashlib.sha256, body)
     tag = ETag(digest.hexdigest()[:32])

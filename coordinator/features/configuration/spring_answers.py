@@ -29,7 +29,7 @@ from coordinator_common.configuration.sources import Documents, Request, Source,
 from coordinator_common.configuration.text import InvalidDocument, decode
 
 COMBINATIONS_MAX = 200
-"""Applications times profiles times labels in one request: each combination has its sources in the answer."""
+"""The limit on a request's combinations of application, profile and label. Each one adds sources to the answer."""
 
 _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
 
@@ -52,7 +52,7 @@ def _as_in_json(properties: Properties) -> dict[str, Leaf]:
 
 
 def _write_yaml(properties: Properties) -> str:
-    # PyYAML is slow to import, and writes slowly.
+    # PyYAML is slow, so import it only when it is needed, and charge its work to the job's budget.
     from coordinator.features.configuration.spring_yaml import write_yaml
 
     spend(sum(60 + len(name) + len(text_of(value)) for name, value in properties.items()))
@@ -77,7 +77,7 @@ WRITERS: dict[str, tuple[Callable[[Properties], str], str]] = {
 
 @dataclass(frozen=True)
 class Asked:
-    """The program that a path names."""
+    """The application names, profiles and labels in the path of a request."""
 
     name: str
     profiles: str
@@ -85,7 +85,7 @@ class Asked:
 
     @property
     def requests(self) -> list[Request]:
-        """One for each label, in the order of precedence: the last label first. Raises RequestError."""
+        """One request for each label. The last label has the highest precedence, and comes first. Raises RequestError."""
         applications = _checked("name", self.name).replace("(_)", "/").split(",")
         profiles = profiles_in(_checked("profile", self.profiles))
         labels = _checked("label", self.label or DEFAULT_LABEL).replace("(_)", "/").split(",")
@@ -107,21 +107,21 @@ def _checked(name: str, text: str) -> str:
 
 @dataclass(frozen=True)
 class Evidence:
-    """What speaks for a program being the one that a path means."""
+    """Facts that show how well one way of splitting `APPLICATION-PROFILES` fits the stored documents."""
 
     readable: bool = False
-    """Whether its names are valid, and the user may read its documents."""
+    """Whether the resulting names are valid, and the user may read the applications' documents."""
     shared: bool = False
-    """Whether there are documents for all applications."""
+    """Whether there are documents that all applications share."""
     application: bool = False
-    """Whether its applications have documents."""
+    """Whether all the named applications have documents."""
     profile: bool = False
-    """Whether a document is for one of its profiles; if some of them have dashes, for one of those."""
+    """Whether a document exists for one of the named profiles. If some profiles have dashes, only they count."""
 
 
 @job
 def evidence(entries: Entries, asked: Asked) -> Evidence:
-    """Returns what the documents of a program say about it."""
+    """Returns how well the application names and profiles in `asked` fit the stored documents."""
     request = asked.requests[0]
     spend(sum(15 + len(key) // 4 + len(value) // 16 for key, value in entries))
     places = [place for key, _ in entries if (place := place_of(key)) is not None]
@@ -130,7 +130,8 @@ def evidence(entries: Entries, asked: Asked) -> Evidence:
     known = {DEFAULT_PROFILE, *(place.profile for place in places)}
     profile = not known.isdisjoint(dashed or request.profiles)
     if dashed and not profile:
-        # Conditional parts and groups name profiles that have no document.
+        # Also search the documents' text, because activation conditions and profile groups can name a profile that has
+        # no document of its own.
         names = b"|".join(re.escape(each.encode()) for each in dashed)
         named = re.compile(rb"(?<![\w-])(?:%s)(?![\w-])" % names).search
         profile = any(b"profile" in value and named(value) for _, value in entries)
@@ -163,7 +164,7 @@ def environment(entries: Entries, asked: Asked, revision: int, for_spring: bool)
     )
     document = {
         "name": asked.name,
-        # Spring's server does not split them either.
+        # Spring's server does not split the comma-separated profiles either.
         "profiles": [asked.profiles],
         "label": asked.label,
         "version": str(revision) if revision else None,
@@ -175,7 +176,7 @@ def environment(entries: Entries, asked: Asked, revision: int, for_spring: bool)
 
 @job
 def merged(entries: Entries, asked: Asked, format: str, resolve: bool) -> bytes:
-    """Returns the configuration of a program as one document. `resolve`: without placeholders."""
+    """Returns the configuration of a program as one document. With `resolve`, placeholders are replaced."""
     _require_label(entries, asked)
     write, _ = WRITERS[format]
     properties = Merged(_sources(entries, asked), resolve=resolve).properties
@@ -188,7 +189,7 @@ def merged(entries: Entries, asked: Asked, format: str, resolve: bool) -> bytes:
 
 @job
 def file(entries: Entries, asked: Asked, path: str, raw: bool, resolve: bool) -> bytes:
-    """Returns a file; of several ones, the one with the highest precedence."""
+    """Returns the content of a plain file. If several files have this path, the highest precedence wins."""
     _require_label(entries, asked)
     content = _find_file(entries, asked, path)
     if raw:
@@ -201,10 +202,10 @@ def file(entries: Entries, asked: Asked, path: str, raw: bool, resolve: bool) ->
 
 
 def _require_label(entries: Entries, asked: Asked) -> None:
-    """Raises RequestError if the applications of a program have none of its labels.
+    """Raises RequestError if the requested applications have no document with any of the requested labels.
 
-    Shared documents decide only for applications without any of their own: otherwise one shared document with the label
-    would keep every program from falling back to the label that has its settings.
+    Shared documents count only if the applications have no documents of their own. Otherwise, one shared document with
+    the label would keep every program from falling back to the label that has its settings.
     """
     labels = {request.label for request in asked.requests}
     if DEFAULT_LABEL in labels:
@@ -231,7 +232,7 @@ def _find_file(entries: Entries, asked: Asked, path: str) -> bytes:
     """Returns the content of a file. Raises RequestError."""
     contents = dict(entries)
     for request in asked.requests:
-        # A file is also served while a document is broken.
+        # If a document is invalid, still serve the file, using only the requested profiles.
         with suppress(InvalidDocument):
             profiles = Documents(entries, request).profiles(request.profiles)
             request = replace(request, profiles=profiles)

@@ -35,12 +35,15 @@ from coordinator_common.configuration.sources import Documents, Source
 from coordinator_common.configuration.values import Leaf
 
 ALWAYS_LISTED = "kubernetes"
-"""Other platforms have sources only while a part names them: each one would add to every answer."""
+"""The cloud platform whose sources are listed in every answer for a Spring program.
+
+Any other platform is listed only while a part of a document names it, to keep the answers small.
+"""
 
 
 @dataclass
 class PropertySource:
-    """A source as Spring names it."""
+    """A Spring property source, which is a named set of properties."""
 
     name: str
     properties: dict[str, Leaf] = field(default_factory=dict)
@@ -69,11 +72,13 @@ def property_sources(
 ) -> Iterator[PropertySource]:
     """Yields the sources of an answer, the one with the highest precedence first. Raises InvalidDocument.
 
-    `for_spring`: the client is a Spring program, which checks conditions. Only it knows its platform. `with_label`:
-    whether names have the label. Without, a program that falls back to another label replaces all its sources.
+    `for_spring` means that the client is a Spring program. Only that program knows its cloud platform, so the sources
+    carry activation conditions for it to check. `with_label` puts the label into the names of the sources. Without the
+    label in the names, a program that falls back to another label replaces all its sources.
     """
     first_answer = tuple(requested) == (DEFAULT_PROFILE,)
-    # Every Spring program gets the first answer, whatever its profiles are. It follows groups and includes by itself.
+    # Every Spring program gets the first answer, whatever its profiles are. The program expands profile groups and
+    # includes itself, so they are not expanded for that answer.
     profiles = requested if first_answer and for_spring else documents.profiles(requested)
     places = list(documents.places(profiles))
     sources = documents.sources(profiles, "" if for_spring else NO_PLATFORM)
@@ -145,13 +150,19 @@ def _owner(place: Place) -> Place:
 
 
 def _without_choice_of_profiles(source: Source) -> Source:
-    """A Spring program does not start if its second answer has, say, `spring.profiles.include`. The first has it."""
+    """Returns a source without the properties that choose profiles, such as `spring.profiles.include`.
+
+    A Spring program does not start if its second answer has such a property. The first answer keeps them.
+    """
     kept = {name: value for name, value in source.properties.items() if not chooses_profiles(name)}
     return replace(source, properties=kept)
 
 
 def _conditional_values(sources: Sequence[Source], platform: str = "") -> _ByOwner:
-    """Returns by owner the properties that no other source hides, of parts with any condition or with this platform."""
+    """Returns the properties of conditional parts that no other source overrides, grouped by `_owner`.
+
+    If `platform` is given, only parts with a condition on the platform count.
+    """
     owners = {
         rank: _owner(source.place)
         for rank, source in enumerate(sources)

@@ -12,7 +12,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-    # Quotes also keep what only Spring takes for a number, such as 1e3.
+    # Also quote strings that Spring, unlike PyYAML, would read as numbers, such as 1e3.
     style = None if isinstance(scalar(text), str) else "'"
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
 
@@ -21,5 +21,5 @@ _Dumper.add_representer(str, _represent_text)
 
 
 def write_yaml(settings: object) -> str:
-    """Returns nested settings as a document, in their order."""
+    """Returns nested settings as a YAML document, keeping the order of their keys."""
     return yaml.dump(settings, Dumper=_Dumper, allow_unicode=True, sort_keys=False)

@@ -20,22 +20,32 @@ class DeadService(Struct, kw_only=True):
     """A service that has lost all its instances through failures."""
 
     name: str
-    time: Annotated[str, Meta(description="When its last instance was removed.")]
-    cause: Annotated[Fault, Meta(description="Of the last failure.")]
+    time: Annotated[str, Meta(description="When the service's last instance was removed.")]
+    cause: Annotated[Fault, Meta(description="The cause of the last failure of an instance.")]
     failed: Annotated[int, Meta(description="The number of instances that failed.")]
-    may_dismiss: Annotated[bool, Meta(description="Whether the user may do that.")]
+    may_dismiss: Annotated[
+        bool,
+        Meta(
+            description="Whether the caller may dismiss the service from the list of dead services."
+        ),
+    ]
     etag: ETag
 
 
 class DeadServiceList(Struct, kw_only=True):
     """The services that have failed."""
 
-    dead: Annotated[list[DeadService], Meta(description="The one that died last comes first.")]
+    dead: Annotated[
+        list[DeadService],
+        Meta(
+            description="The services that have lost all their instances through failures, the most recent first."
+        ),
+    ]
     down: Annotated[
         list[str],
         Meta(
-            description="Services that still have instances, of which none is healthy and some are critical; the "
-            "first 1000 by name."
+            description="The services that have critical instances and no healthy instance. Only the first 1000 by "
+            "name are listed."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET
@@ -48,13 +58,18 @@ class WhichDeadService(Struct, kw_only=True):
 
 
 class Dismissal(Struct, kw_only=True):
-    """The result of a dismissal."""
+    """The result of dismissing a dead service."""
 
-    dismissed: Annotated[bool, Meta(description="false: it was not reported as dead.")]
+    dismissed: Annotated[
+        bool,
+        Meta(
+            description="Whether the service was dismissed. It is false if the service was not reported as dead."
+        ),
+    ]
 
 
 class DeadServiceApi:
-    """The endpoints."""
+    """The endpoints that list and dismiss dead services."""
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
@@ -64,7 +79,7 @@ class DeadServiceApi:
         )
 
     async def list_dead_services(self, call: HttpCall) -> DeadServiceList:
-        """Returns the services that are dead or down, of those that the user may discover."""
+        """Returns the services that are dead or down. Only services that the caller may discover are included."""
         call.node.require_user()
         await catch_up(call)
         catalog, slicer = call.caller.catalog, TimeSlicer(call.node.user)
@@ -88,7 +103,7 @@ class DeadServiceApi:
     async def dismiss_service(self, call: HttpCall, query: WhichDeadService) -> Dismissal:
         """Stops reporting a service as dead, until it dies again.
 
-        It needs the rights to discover and to register the service.
+        The caller needs the rights to discover and to register the service.
         """
         done = await self._recorder.dismiss(
             call.caller,

@@ -12,7 +12,11 @@ from coordinator.plugins.interface import User
 
 
 class DeadServiceMetrics(Collector):
-    """With authentication, it names services only on request: anyone who reaches a node may read its metrics."""
+    """Collects the metrics about dead and down services.
+
+    Anyone who reaches a node may read its metrics. So while authentication is on, services are named only if
+    `metrics_name_services` is set.
+    """
 
     def __init__(self, system: User, settings: DeadServiceSettings) -> None:
         self._system = system
@@ -22,13 +26,14 @@ class DeadServiceMetrics(Collector):
         """Yields all metrics."""
         yield self._gauge(
             "coordinator_service_dead",
-            "1 for each `service` that has lost all its instances through failures. With authentication and without "
-            "`metrics_name_services`: their number, with the label `(hidden)`.",
+            "1 for each `service` that has lost all its instances through failures. If authentication is on and "
+            "`metrics_name_services` is off, one series with the label `(hidden)` counts these services instead.",
             self._system.catalog.dead(),
         )
         yield self._gauge(
             "coordinator_service_down",
-            "The same for each `service` that has critical instances and no healthy one.",
+            "1 for each `service` that has critical instances and no healthy instance. If authentication is on and "
+            "`metrics_name_services` is off, one series with the label `(hidden)` counts these services instead.",
             self._system.catalog.down(),
         )
 

@@ -26,7 +26,7 @@ log = structlog.get_logger()
 
 
 class Recorder:
-    """Runs on every member, as the leader may be of a release that records nothing."""
+    """Records dead services. It runs on every member, as the leader may run an older release that records nothing."""
 
     def __init__(self, system: User, audit: AuditLog) -> None:
         self._node = system.node
@@ -34,13 +34,14 @@ class Recorder:
         self._audit = audit
 
     async def run(self) -> None:
-        """Keeps the records up to date, for ever."""
+        """Keeps the records up to date, until the task is cancelled."""
         done = None
         while True:
             await asyncio.sleep(PERIOD_S)
             now = self._catalog.defined_at, self._node.state.last_change_of(CURSOR)
             if self._catalog.ready and now != done:
-                # Without a majority or space, the death is reported from memory until a later attempt works.
+                # If the write fails for lack of a majority or of space, the dead service is reported from memory until
+                # a retry succeeds.
                 with contextlib.suppress(RequestError):
                     while self._catalog.dead_records().next_write() is not None:
                         await self._write(self._node.timing.deadline())
@@ -71,9 +72,9 @@ class Recorder:
         deadline: float,
         check: Callable[[int], None] = lambda revision: None,
     ) -> bool:
-        """Stops reporting a service as dead; returns whether it was. Raises RequestError.
+        """Stops reporting a service as dead, and returns whether its record was deleted. Raises RequestError.
 
-        `check` gets the revision of the death, and raises an error to refuse the dismissal.
+        `check` gets the revision at which the service died, and raises an error to refuse the dismissal.
         """
         user.node.require_user()
         if not (service := check_service_field(name)):

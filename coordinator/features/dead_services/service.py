@@ -11,7 +11,7 @@ from coordinator_client.pb import dead_services_pb2 as pb
 
 
 def service_for(user: User, recorder: Recorder) -> Service:
-    """Returns the service as one user reaches it."""
+    """Returns the gRPC service, limited to the rights of one user."""
     node, catalog = user.node, user.catalog
 
     async def list_all(call: Call, _: pb.ListDeadServicesRequest) -> pb.ListDeadServicesResponse:

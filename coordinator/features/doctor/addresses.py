@@ -12,7 +12,7 @@ from coordinator.net.outbound.resolver import AllowedNetworks, Resolver, Unreach
 
 CONNECT_S = 2.0
 KEPT_S = 2.0
-"""How long a result is used again, so that the number of requests does not decide that of connections."""
+"""How long the result of a probe is cached, so that many requests don't cause many connections."""
 
 
 class AddressProbes:
@@ -24,7 +24,7 @@ class AddressProbes:
         self._probes: dict[str, asyncio.Task[str]] = {}
 
     async def failures(self, addresses: Mapping[str, str]) -> dict[str, str]:
-        """Takes addresses by name; returns why some can't be reached, by name."""
+        """Probes the address of each member name, and returns an error message for each name that is unreachable."""
         probes = {name: self._probe(address) for name, address in addresses.items()}
         return {name: why for name, probe in probes.items() if (why := await asyncio.shield(probe))}
 
@@ -37,7 +37,7 @@ class AddressProbes:
         return self._probes[address]
 
     async def _failure(self, address: str) -> str:
-        """Returns why an address can't be reached; empty: it can."""
+        """Returns why an address can't be reached, or an empty string if it can be reached."""
         why = ""
         try:
             async with asyncio.timeout(CONNECT_S):

@@ -16,7 +16,7 @@ from coordinator_common.flags.faults import Fault
 async def change_flag(
     node: Node, stored: StoredFlag, definition: Definition, deadline: float
 ) -> int | None:
-    """Writes a definition. Returns its revision; None: somebody else has changed the flag. Raises RequestError."""
+    """Writes a definition, and returns its revision, or None if the flag changed meanwhile. Raises RequestError."""
     key, value = stored.kv.key, write(definition)
     try:
         check_bytes(value)
@@ -27,7 +27,8 @@ async def change_flag(
     try:
         outcome = await node.propose(Write(Txn((unchanged,), (put,))), deadline)
     except RequestError as error:
-        # A full cluster also refuses to turn a flag off if the condition names an earlier revision.
+        # A cluster over its space quota lets a flag be switched off only if the compared revision is current. So check
+        # whether the real cause of the refusal is a concurrent change.
         if error.reason == "SPACE_QUOTA":
             await node.read(local=False, min_revision=0, deadline=deadline)
             if node.state.get(key) != stored.kv:

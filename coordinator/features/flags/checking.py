@@ -16,16 +16,22 @@ from coordinator_common.flags.evaluation import new_definition, read_flag
 from coordinator_common.flags.faults import Fault
 
 _PATH = re.compile(r"[\w.\[\]-]+(?=:| is | has | needs )")
-"""How faults of fields begin."""
+"""Matches the path of a field at the start of an error message."""
 _QUOTED = re.compile(r"'([^']+)'")
-"""How faults of a rule name an operator or a variant."""
+"""Matches the quoted operator or variant in an error message about a targeting rule."""
 
 
 class FlagReview(Review, kw_only=True):
-    """Whether a definition can be used, and what it would do."""
+    """The result of validating a flag's definition, with the variants that users would get."""
 
     groups: (
-        Annotated[list[Group], Meta(description="Who would get what while it is enabled.")]
+        Annotated[
+            list[Group],
+            Meta(
+                description="The groups of users that the targeting rule forms, with the variants that each group "
+                "would get while the flag is enabled."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 

@@ -77,17 +77,20 @@ from coordinator_common.flags.values import user_id
 
 _CONDITIONS = ("If-Match", "If-None-Match")
 
-Gets = Annotated[str, Meta(description="What users get, in words for people.")]
+Gets = Annotated[
+    str, Meta(description="A human-readable summary of which users get which variant.")
+]
 SwitchedOff = Annotated[
     bool,
     Meta(
-        description="It is switched off, so its rule and its rollout don't apply. Missing: it is not."
+        description="True if the flag is switched off, so that its targeting rule and its rollout don't apply. "
+        "Otherwise the field is missing."
     ),
 ]
 
 
 class FlagPath(Struct, kw_only=True):
-    """Which flag."""
+    """The parameter that names a flag."""
 
     key: str
 
@@ -103,7 +106,10 @@ class FlagChange(FlagPath, kw_only=True):
 
     resume: Annotated[
         bool,
-        Meta(description="Starts the steps of a stopped schedule again, above the percentage."),
+        Meta(
+            description="Resumes a stopped rollout schedule, with the steps that are above the rollout's "
+            "percentage."
+        ),
     ] = False
 
 
@@ -114,7 +120,8 @@ class SwitchOff(FlagPath, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="What everybody gets. By default, the variant named `off`, or else the one that is false."
+                description="The variant that all users get. The default is the variant named `off`, or else the "
+                "variant whose value is false."
             ),
         ]
         | None
@@ -132,8 +139,8 @@ class FlagsQuery(Struct, kw_only=True):
             float,
             Meta(
                 ge=0,
-                description="Only flags that can probably be deleted: unchanged for so many days, and not evaluated "
-                "since then, or the same for all users.",
+                description="Return only flags that can probably be deleted. Such a flag has been unchanged for this "
+                "many days, and either was not evaluated in that time or has the same value for all users.",
             ),
         ]
         | None
@@ -141,19 +148,34 @@ class FlagsQuery(Struct, kw_only=True):
 
 
 class FlagSummary(Struct, kw_only=True):
-    """A flag. If its current definition can't be used, the other fields describe the last good one."""
+    """A feature flag. If its current definition is invalid, the fields describe the last valid definition."""
 
     key: str
     type: (
-        Annotated[str, Meta(description="`boolean`, `string`, `number` or `object`.")] | UnsetType
+        Annotated[
+            str,
+            Meta(
+                description="The type of the flag's values: `boolean`, `string`, `number` or `object`."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
-    state: Annotated[str, Meta(description="`ENABLED` or `DISABLED`.")] | UnsetType = UNSET
+    state: (
+        Annotated[
+            str,
+            Meta(
+                description="`ENABLED` or `DISABLED`. While a flag is disabled, each program uses its own default."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     status: (
         Annotated[
             str,
             Meta(
-                description="What users get. `on`, `off`: everybody gets that variant. `mixed`: it depends on the "
-                "user. `fixed`: everybody gets another value. `disabled`: each program uses its own default."
+                description="Summarises what users get. With `on` or `off`, all users get that variant; with "
+                "`fixed`, they all get some other variant. With `mixed`, the variant depends on the user. With "
+                "`disabled`, each program uses its own default."
             ),
         ]
         | UnsetType
@@ -164,16 +186,24 @@ class FlagSummary(Struct, kw_only=True):
     constant: (
         Annotated[bool, Meta(description="Whether all users get the same value.")] | UnsetType
     ) = UNSET
-    targeted: Annotated[bool, Meta(description="Whether it has a rule.")] | UnsetType = UNSET
+    targeted: (
+        Annotated[bool, Meta(description="Whether the flag has a targeting rule.")] | UnsetType
+    ) = UNSET
     evaluated: (
         Annotated[
-            str, Meta(description="When it was last evaluated, to about an hour. Missing: never.")
+            str,
+            Meta(
+                description="When the flag was last evaluated, accurate to about an hour. The field is missing "
+                "if the flag was never evaluated."
+            ),
         ]
         | UnsetType
     ) = UNSET
-    revision: Annotated[int, Meta(description="That of the last write.")]
-    time: Annotated[str, Meta(description="When that was.")] | UnsetType = UNSET
-    author: Annotated[str, Meta(description="The user who made it.")] | UnsetType = UNSET
+    revision: Annotated[int, Meta(description="The revision of the flag's last write.")]
+    time: Annotated[str, Meta(description="The time of the flag's last write.")] | UnsetType = UNSET
+    author: Annotated[str, Meta(description="The user who last wrote the flag.")] | UnsetType = (
+        UNSET
+    )
     fault: (
         Annotated[str, Meta(description="Why the current definition can't be used.")] | UnsetType
     ) = UNSET
@@ -183,50 +213,90 @@ class FlagDetails(FlagSummary, kw_only=True):
     """A flag with its definition."""
 
     definition: (
-        Annotated[Definition, Meta(description="See docs/reference/flags.md.")] | UnsetType
+        Annotated[
+            Definition,
+            Meta(
+                description="The flag's definition, in the format that docs/reference/flags.md describes."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     rule: (
-        Annotated[Any, Meta(description="Its own rule, also while it is switched off.")] | UnsetType
+        Annotated[
+            Any,
+            Meta(
+                description="The flag's targeting rule. The rule is shown even while the flag is switched off."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     off_variant: (
-        Annotated[str, Meta(description="What everybody gets when it is switched off.")] | UnsetType
+        Annotated[
+            str, Meta(description="The variant that all users get when the flag is switched off.")
+        ]
+        | UnsetType
     ) = UNSET
     default_if_on: (
         Annotated[
             str | None,
             Meta(
-                description="Its default variant once it is switched on. It is missing if that would be refused."
+                description="The default variant that the flag has once it is switched on. The field is missing if "
+                "the flag can't be switched on."
             ),
         ]
         | UnsetType
     ) = UNSET
     groups: (
-        Annotated[list[Group], Meta(description="Who gets what while it is enabled.")] | UnsetType
+        Annotated[
+            list[Group],
+            Meta(
+                description="The groups of users that the targeting rule forms, with the variants that each group "
+                "gets while the flag is enabled."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
 
 
 class Context(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A user of a program."""
+    """The end user for whom a flag is evaluated."""
 
-    user: Annotated[str | int | None, Meta(description="Its id.")] = None
+    user: Annotated[str | int | None, Meta(description="The id of the end user.")] = None
     attributes: dict[str, Any] = {}
 
 
 class Explanation(Struct, kw_only=True):
-    """The value of a flag for a user, and how it came about."""
+    """The value of a flag for a user, and the reason for that value."""
 
-    value: Annotated[Any, Meta(description="null: the default in the program applies.")]
+    value: Annotated[
+        Any,
+        Meta(
+            description="The flag's value for the user, or null if the program's own default applies."
+        ),
+    ]
     variant: str | None
-    reason: Annotated[str, Meta(description="As in OpenFeature, such as `SPLIT`.")]
-    when: Annotated[Any, Meta(description="The condition of the rule that the user meets.")] = UNSET
+    reason: Annotated[
+        str, Meta(description="OpenFeature's reason code for the result, such as `SPLIT`.")
+    ]
+    when: Annotated[
+        Any, Meta(description="The first condition of the targeting rule that the user meets.")
+    ] = UNSET
     error: str | UnsetType = UNSET
 
 
 class MetricsReply(Struct, kw_only=True):
-    """The result of comparing metrics with the gates of a rollout."""
+    """The result of comparing metrics with the gates (limits) of a rollout."""
 
-    revision: Annotated[int, Meta(description="That of the flag.")]
-    stopped: Annotated[str, Meta(description="Why this ended the rollout.")] | UnsetType = UNSET
+    revision: Annotated[int, Meta(description="The revision of the flag after this request.")]
+    stopped: (
+        Annotated[
+            str,
+            Meta(
+                description="Why the metrics stopped the rollout. The field is missing if they crossed no gate."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class WrittenFlag(Written, kw_only=True):
@@ -246,20 +316,37 @@ class ImportedFlags(Struct, kw_only=True):
     written: int
     deleted: int
     left_out: (
-        Annotated[list[str], Meta(description="What the file says, and the flags don't.")]
+        Annotated[
+            list[str],
+            Meta(description="Descriptions of the parts of the file that could not be imported."),
+        ]
         | UnsetType
     ) = UNSET
     switched_off: (
-        Annotated[list[str], Meta(description="The flags that stay switched off.")] | UnsetType
+        Annotated[
+            list[str],
+            Meta(
+                description="The imported flags that were switched off before the import, and stay off."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     stopped: (
-        Annotated[dict[str, str], Meta(description="The flags with stopped schedules, and why.")]
+        Annotated[
+            dict[str, str],
+            Meta(
+                description="Maps each imported flag whose rollout schedule is stopped to the reason."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     gets: (
         Annotated[
             dict[str, str],
-            Meta(description="What users get from each flag that is now on for fewer of them."),
+            Meta(
+                description="For each flag that the import turned off for some users, a summary of which users "
+                "now get which variant."
+            ),
         ]
         | UnsetType
     ) = UNSET
@@ -277,7 +364,7 @@ class FlagApi:
     """The handlers of the endpoints."""
 
     def __init__(self, node: Node, reader: FlagReader, settings: FlagSettings) -> None:
-        """`node`: as its own members may use it."""
+        """`node` must have the rights of the system user."""
         self._node = node
         self._reader = reader
         self._settings = settings
@@ -390,8 +477,8 @@ class FlagApi:
     ) -> Reply[WrittenFlag]:
         """Creates a feature flag, or replaces its definition.
 
-        A flag that is switched off stays so, and a schedule that was stopped starts only if the definition changes it.
-        The reply has `gets` if the definition takes the on variant away from users.
+        A flag that is switched off stays off. A stopped rollout schedule restarts only if the new definition changes
+        the schedule. The reply has the field `gets` if some users lose the on variant.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         await call.read()
@@ -412,8 +499,9 @@ class FlagApi:
     ) -> Reply[WrittenFlag]:
         """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
 
-        `{"state": "DISABLED"}` makes every program use the default in its own code. A lower `rollout.percent`, or 0,
-        removes the scheduled steps. A flag that is switched off stays so, and `targeting` changes its own rule.
+        `{"state": "DISABLED"}` makes every program use the default in its own code. Lowering `rollout.percent`, or
+        setting it to 0, removes the scheduled steps. A flag that is switched off stays off; `targeting` then changes
+        the rule that will apply once the flag is switched on.
         """
         try:
             definitions.check_size(body)
@@ -429,7 +517,10 @@ class FlagApi:
         return await self._edit(call, query, lambda stored: _patched(stored, body), schedule)
 
     async def switch_on(self, call: HttpCall, query: FlagPath) -> Reply[WrittenFlag]:
-        """Switches a flag on: its rule and its rollout apply again. Without these, everybody gets the on variant."""
+        """Switches a flag on, so that its targeting rule and its rollout apply again.
+
+        If the flag has neither, all users get the on variant.
+        """
         return await self._edit(
             call, query, lambda stored: _switched(stored, "on", switch.switch_on)
         )
@@ -437,7 +528,8 @@ class FlagApi:
     async def switch_off(self, call: HttpCall, query: SwitchOff) -> Reply[WrittenFlag]:
         """Switches a flag off: everybody gets the off variant, whatever the defaults of the programs are.
 
-        The rule and the percentage are kept, and scheduled steps are removed. It also works in a full cluster.
+        The targeting rule and the rollout's percentage are kept, and scheduled steps are removed. The request works
+        even if the cluster has reached its space quota.
         """
         off = partial(switch.switch_off, variant=query.variant)
         return await self._edit(call, query, lambda stored: _switched(stored, "off", off))
@@ -451,7 +543,7 @@ class FlagApi:
     ) -> Reply[WrittenFlag]:
         """Writes the definition that `edit` returns, and tries again if others change the flag at the same time.
 
-        `schedule` gets the present rollout and the valid new one, and returns the one to write.
+        `schedule` is called with the current rollout and the validated new rollout, and returns the rollout to write.
         """
         conditions = Conditions.of(call.request)
         await call.read()
@@ -494,7 +586,7 @@ class FlagApi:
         raise _busy()
 
     async def _replacing(self, call: HttpCall, name: str, value: bytes) -> Replacement:
-        """Returns what to write so that a flag stays switched off, and its schedule stopped. Raises RequestError."""
+        """Adjusts a new definition so that it keeps the off switch and a stopped schedule. Raises RequestError."""
         kv = self._node.state.get(key_of(name))
         if kv is None or not has_decisions(kv.value):
             return Replacement(value)
@@ -507,12 +599,16 @@ class FlagApi:
         except Fault as fault:
             raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
         if kept.stopped and call.node.rights.missing(Range(Selector(kv.key))) is not None:
-            # The reason may name a service or a metric of the flag's gates.
+            # Hide the reason from a caller who may not read the flag, because it may name a service or a metric of the
+            # flag's gates.
             return kept._replace(stopped="stopped earlier")
         return kept
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
-        """Returns why the nodes remove the steps that were just written, if the user may read earlier versions."""
+        """Returns why the nodes will remove the rollout steps that were just written.
+
+        Returns an empty string if the steps stay, or if the caller may not read the flag's earlier versions.
+        """
         try:
             _may_read(call.node, query)
         except RequestError:
@@ -527,7 +623,10 @@ class FlagApi:
     async def post_metrics(
         self, call: HttpCall, query: FlagPath, body: dict[str, float]
     ) -> MetricsReply:
-        """Compares metrics, such as `{"errors": 0.02}`, with the gates of a rollout, and ends it if they cross one."""
+        """Compares metrics, such as `{"errors": 0.02}`, with the gates (limits) of a flag's rollout.
+
+        If a metric crosses a gate, the rollout is stopped.
+        """
         await call.read()
         for _ in range(ATTEMPTS_MAX):
             stored = await self._find(call, query.key)
@@ -550,16 +649,16 @@ class FlagApi:
         return stored
 
     def _evaluated_s(self, stored: StoredFlag) -> float | None:
-        """Returns when a flag was last evaluated, in seconds since 1970; None: never."""
+        """Returns when a flag was last evaluated, in seconds since 1970, or None if it never was."""
         kv = self._node.state.get(key_of_use(stored.name))
         if kv is None or kv.mod_revision < stored.kv.create_revision:
             return None
         return read_time(kv.value)
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
-        """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
+        """Returns whether a flag is unchanged since `before_s`, and either unused since then or constant."""
         stamp, node = stored.kv.stamp, self._node
-        # The stamp may be from a clock that was ahead.
+        # The timestamp may come from a clock that was ahead, so also use the age that this node has measured.
         latest_ms = node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)
         if stamp is None or min(stamp.time_ms, latest_ms) / 1000 > before_s:
             return False
@@ -567,7 +666,7 @@ class FlagApi:
         return constant or (self._evaluated_s(stored) or 0.0) < before_s
 
     def _describe(self, stored: StoredFlag, kind: type[Any]) -> Any:
-        """Returns the document for a flag."""
+        """Returns the JSON form of a flag, as an instance of `kind`."""
         author, changed = signature(stored.kv.stamp)
         found = kind(
             key=printable(stored.name),
@@ -594,9 +693,12 @@ class FlagApi:
         return found
 
     async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
-        """Returns all feature flags as a file of flagd. Rollouts become rules; their steps and gates are left out."""
+        """Exports all feature flags in flagd's file format.
+
+        Rollouts are converted to targeting rules, without their scheduled steps and gates.
+        """
         await call.read()
-        # An export that lacks flags would look complete.
+        # Require the right to read all flags, because a partial export would look complete.
         call.node.require(Range(EVERY))
         flags, size_bytes = {}, 0
         async for stored in self._reader.all(call.node, TimeSlicer(call.node.user)):
@@ -607,9 +709,10 @@ class FlagApi:
         return {"flags": flags}
 
     async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
-        """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
+        """Imports the feature flags of a flagd file (JSON or YAML) in one transaction.
 
-        Those with the same keys are replaced; those that are switched off stay so, as do stopped schedules.
+        Existing flags with the same keys are replaced. Flags that are switched off stay off, and stopped rollout
+        schedules stay stopped.
         """
         values, left_out = await call.workers.run(
             call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S
@@ -634,7 +737,7 @@ class FlagApi:
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
-        """Raises RequestError if there would be too many flags with these."""
+        """Raises RequestError if creating these keys would exceed `flags_max` or the caller's fair share."""
         state, most = self._node.state, self._settings.flags_max
 
         def count(low: bytes, high: bytes | None) -> int:
@@ -645,7 +748,8 @@ class FlagApi:
             return found.count
 
         def held() -> int:
-            # Not by author, as rollouts write flags, too: a user holds those that it may write.
+            # A user's share counts all flags that the user may write. The last author is no guide, because rollouts
+            # write flags, too.
             return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
 
         new = 0
@@ -682,7 +786,7 @@ def _busy() -> RequestError:
 async def _reduced(
     call: HttpCall, before: Mapping[str, Record | None], written: dict[str, Replacement]
 ) -> dict[str, str]:
-    """Returns what users get from each written flag that is now on for fewer of them, if the caller may read it."""
+    """Summarises who gets which variant, for each readable flag that the write turned off for some users."""
     found, slicer = {}, TimeSlicer(call.node.user)
     for name, kv in before.items():
         if kv is None or call.node.rights.missing(Range(Selector(kv.key))) is not None:
@@ -695,7 +799,7 @@ async def _reduced(
 
 
 async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> bytes:
-    """Returns the value for the key of a flag. Raises RequestError if its definition is wrong."""
+    """Validates a flag's definition, and returns the value to store. Raises RequestError if it is invalid."""
     await TimeSlicer(call.node.user).pause()
     try:
         return new_definition(key, document)
@@ -704,7 +808,7 @@ async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> byt
 
 
 def _switched(stored: StoredFlag, position: str, move: Callable[[Definition], Definition]) -> Any:
-    """Returns the definition of a flag after its switch was moved. Raises RequestError."""
+    """Returns the definition of a flag after `move` has switched it on or off. Raises RequestError."""
     try:
         if stored.flag is None:
             raise Fault(f"it has no valid definition: {stored.fault}")
@@ -714,7 +818,7 @@ def _switched(stored: StoredFlag, position: str, move: Callable[[Definition], De
 
 
 def _patched(stored: StoredFlag, patch: dict[str, Any]) -> Any:
-    """Returns the definition of a flag with the changes of a patch, which leave its switch as it is."""
+    """Returns a flag's definition with a patch applied. A flag that is switched off stays off."""
     if stored.flag is None:
         return _merge({}, patch)
     definition = stored.flag.definition
@@ -740,7 +844,7 @@ def _merge(before: Any, patch: Any) -> Any:
 
 
 def _percent_set_by(patch: Mapping[str, Any]) -> float | None:
-    """Returns the share that a patch gives to the rollout; None: no valid one, or it sets the steps, too."""
+    """Returns the rollout percentage in a patch, or None if it is missing or invalid, or the patch sets steps."""
     change = patch.get("rollout")
     if not isinstance(change, dict) or "percent" not in change or "steps" in change:
         return None

@@ -21,7 +21,7 @@ def setup(host: Host) -> None:
 
 
 def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
-    """Registers the endpoints; returns their cache of flags, and what records which ones they evaluate."""
+    """Registers the endpoints, and returns their cache of flags and the recorder of their evaluations."""
     own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
     reader, use = FlagReader(node), UseRecorder(node)
     use.register(host)

@@ -9,7 +9,7 @@ from coordinator_common.flags.flagd import read_flagd
 
 INVALID_FLAG = "INVALID_FLAG"
 LIMIT_S = 30.0
-"""The CPU time limit of a job. It is well above the time that the limits on parsing a file allow."""
+"""The CPU time limit of a job. A job normally reaches the limits on parsing a file much earlier."""
 
 
 def invalid_flag(fault: Fault) -> RequestError:
@@ -18,7 +18,7 @@ def invalid_flag(fault: Fault) -> RequestError:
 
 
 def read_file(content: bytes) -> tuple[dict[str, bytes], list[str]]:
-    """Returns the definitions in a file of flagd by their names, and what is left out. Raises RequestError."""
+    """Returns a flagd file's definitions by flag name, and descriptions of the skipped parts. Raises RequestError."""
     try:
         found = read_flagd(content)
     except Fault as fault:

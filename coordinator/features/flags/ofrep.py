@@ -66,7 +66,7 @@ ROOT = "/ofrep/v1"
 EVENTS = f"{ROOT}/events"
 
 READ_S = 0.5
-"""How long an evaluation waits for what others have committed. Then it uses what this node knows."""
+"""How long an evaluation waits for a linearizable read, before it falls back to this node's own state."""
 TICKET_S = 3600
 """A ticket for the stream of events is valid for one to two of these periods."""
 INACTIVITY_S = 120
@@ -77,7 +77,7 @@ _STATUS_OF_ERROR = {FLAG_NOT_FOUND: 404}
 REQUEST_HEADERS = "Content-Type, Authorization, X-API-Key, If-None-Match"
 RESPONSE_HEADERS = "ETag, Retry-After"
 PREFLIGHT_S = 7200
-"""How long a browser may remember what pages of another site may do."""
+"""How long a browser may cache the answer to a CORS preflight request."""
 
 
 class Request(Struct):
@@ -93,13 +93,13 @@ class Success(Struct, kw_only=True):
     key: str
     reason: str
     variant: str
-    """Empty: the program uses its own default."""
+    """The name of the variant. It is empty if the program should use its own default."""
     value: Any = UNSET
     metadata: Any = UNSET
 
 
 class Failure(Struct, kw_only=True):
-    """Why there is no value."""
+    """The error of an evaluation that produced no value."""
 
     key: str | UnsetType = UNSET
     errorCode: str
@@ -107,7 +107,7 @@ class Failure(Struct, kw_only=True):
 
 
 class Place(Struct, kw_only=True):
-    """Where a stream is: below the address that the client uses for requests."""
+    """The location of an event stream, relative to the base URL that the client uses for its requests."""
 
     requestUri: str
 
@@ -121,10 +121,10 @@ class EventStream(Struct, kw_only=True):
 
 
 class Bulk(Struct, kw_only=True):
-    """All flags for one user."""
+    """The results of evaluating all flags for one user."""
 
     flags: Sequence[msgspec.Raw]
-    """Each a Success or a Failure."""
+    """Each item is an encoded `Success` or `Failure`."""
     eventStreams: tuple[EventStream, ...]
 
 
@@ -175,7 +175,7 @@ class OfrepGateway:
     async def _call_of(
         self, request: web.Request, user: Callable[[], str] | None = None
     ) -> HttpCall:
-        """Returns a request with its user; see `Site.caller_of`. Raises RequestError."""
+        """Identifies the caller of a request; see `Site.caller_of`. Raises RequestError."""
         caller = await self._rest.site.caller_of(request, reads=True, user=user)
         return self._rest.call(request, caller)
 
@@ -251,7 +251,7 @@ class OfrepGateway:
         return error if allows_stale(request) else retryable_if_stale(error, self._node.freshness)
 
     async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
-        """Returns the user and its attributes. Raises RequestError."""
+        """Returns the end user's id and attributes from the request body. Raises RequestError."""
         content = await self._rest.site.body_of(request)
         most = self._context_bytes_max
         if len(content) > most:
@@ -267,9 +267,10 @@ class OfrepGateway:
         return user_id(user), context
 
     async def _catch_up(self, call: HttpCall, seen: str = "") -> None:
-        """Waits until this node knows what others have committed, so that a user who changes nodes sees no old value.
+        """Waits until this node has all committed changes, so that a user who changes nodes sees no old value.
 
-        If there is no majority, an older value is better than none. `seen`: the revision in the last event.
+        Without a majority, this returns anyway, because an old value is better than no value. `seen` is the revision in
+        the last event that the client received.
         """
         if self._node.freshness.problem:
             return
@@ -307,9 +308,9 @@ class OfrepGateway:
     # --- events -----------------------------------------------------------------------------------
 
     def _ticket(self, user: str) -> str:
-        """Returns the query that authorises a stream: browsers can't send headers for one.
+        """Returns a query string with a ticket for the event stream, as a browser's EventSource can't send headers.
 
-        It stays the same for a while, as the clients connect again when it changes.
+        The ticket stays the same for a while, as the clients connect again when it changes.
         """
         accounts = self._node.state.accounts
         if not accounts.enabled:
@@ -318,7 +319,10 @@ class OfrepGateway:
         return f"?ticket={tokens.issue_ticket(accounts, user, expires_s)}"
 
     async def _send_events(self, request: web.Request) -> web.StreamResponse:
-        """Sends an event whenever flags have changed. A client that connects gets one, as it may have missed some."""
+        """Sends an event whenever flags have changed.
+
+        A client also gets an event when it connects, because it may have missed changes.
+        """
         ticket = request.query.get("ticket", "")
         call = await self._call_of(request, (lambda: self._holder(ticket)[0]) if ticket else None)
         ends_at = float("inf")
@@ -354,16 +358,17 @@ class OfrepGateway:
                 elif loop.time() >= ping_at:
                     yield ping()
                 else:
-                    # Not even a sign of life, which would show when other flags change.
+                    # Send nothing, not even a ping, because its timing would reveal changes of flags that the user may
+                    # not read.
                     continue
                 ping_at = loop.time() + PING_S
 
 
 class _Failed(Exception):
-    """A request failed; with the response that the protocol wants."""
+    """Raised when a request fails. It carries the error response in OFREP's format."""
 
     def __init__(self, error: RequestError, key: str | UnsetType = UNSET) -> None:
-        """`key`: the flag that was asked for."""
+        """`key` is the name of the flag that was asked for."""
         super().__init__(error.message)
         status = 413 if error.reason == "LIMIT_EXCEEDED" else HTTP_STATUS[error.status]
         code = GENERAL

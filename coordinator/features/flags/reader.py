@@ -26,9 +26,9 @@ from coordinator_common.flags.table import PREFIX, encode_name, name_of
 EVERY = with_prefix(PREFIX)
 """The keys of all flags."""
 PAGE_KEYS = 1000
-"""Keys, or versions of a key, that are taken from the state at a time."""
+"""The number of keys, or of versions of one key, that are read from the state at a time."""
 QUICK_BYTES = 2048
-"""A larger definition is read in a slice of its own."""
+"""Before a definition larger than this is parsed, the reader yields to the event loop."""
 REPLY_BYTES_MAX = 32 * 1024 * 1024
 
 log = structlog.get_logger()
@@ -36,14 +36,14 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True)
 class StoredFlag:
-    """A flag as its key describes it."""
+    """A flag that was parsed from one version of its key."""
 
     name: str
     kv: KeyValue
     flag: Flag | None
-    """None: there is no valid definition."""
+    """The newest valid definition, or None if there is none."""
     fault: str
-    """Why the current definition can't be used, so that `flag` has an earlier one; empty: it can."""
+    """Why the current definition is invalid, in which case `flag` may be an earlier one; empty if it is valid."""
 
 
 def key_of(name: str) -> bytes:
@@ -63,7 +63,7 @@ def check_reply_size(size_bytes: int) -> None:
 
 
 class FlagReader:
-    """Returns flags as they are in the state. Its methods pause, so the state may change meanwhile."""
+    """Reads flags from the state. The methods yield to the event loop, so the state may change during a call."""
 
     def __init__(self, node: Node) -> None:
         """`node` must have the rights of the system user, because the reader serves all users."""
@@ -71,14 +71,14 @@ class FlagReader:
         self._known: dict[bytes, StoredFlag] = {}
 
     async def find(self, node: UserNode, name: str) -> StoredFlag | None:
-        """Returns a flag; None: it does not exist. Raises RequestError if the user may not read it."""
+        """Returns a flag, or None if it does not exist. Raises RequestError if the user may not read it."""
         kv = node.state.get(key_of(name))
         return None if kv is None else await self.read(kv, TimeSlicer(node.user))
 
     async def all(
         self, node: UserNode, slicer: TimeSlicer, start_after: bytes = b"", limit: int = 0
     ) -> AsyncIterator[StoredFlag]:
-        """Yields the flags that a user may read, ascending by name. `limit`: at most so many; 0: all."""
+        """Yields up to `limit` flags that a user may read, sorted by name. A `limit` of 0 means no limit."""
         for kv in await self._keys(node, slicer, start_after, limit):
             if slicer.due:
                 await slicer.pause()
@@ -87,7 +87,10 @@ class FlagReader:
     async def _keys(
         self, node: UserNode, slicer: TimeSlicer, start_after: bytes, limit: int
     ) -> list[KeyValue]:
-        """Returns keys as of one revision, so that a transaction is seen as a whole, unless that is compacted."""
+        """Returns the flags' keys at one revision, so that no transaction is seen in part.
+
+        If that revision is compacted during the call, the remaining keys are read at the current revision.
+        """
         kvs: list[KeyValue] = []
         revision = self._node.state.revision
         for selector in node.rights.within(Access.READ, EVERY):
@@ -164,7 +167,10 @@ class FlagReader:
                         return read_flag(name_of(kv.key), before.value)
 
     async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
-        """Returns the stopped rollout that must replace the one of a revision; None: its steps may be taken."""
+        """Returns the stopped rollout that must replace the rollout written at `revision`.
+
+        Returns None if the written rollout may take its steps.
+        """
         changes = self._node.state.changes(Selector(key), revision + 1)
         if isinstance(changes, Failure):
             return None
@@ -182,7 +188,7 @@ class FlagReader:
         self._known.pop(key, None)
 
     def known_keys(self) -> list[bytes]:
-        """Returns the keys of all flags that were read, and not forgotten."""
+        """Returns the keys of all flags that are in the cache."""
         return list(self._known)
 
 

@@ -43,42 +43,42 @@ OTHERS_S = 0.4
 """How much later than the leader other nodes act."""
 WRITE_S = 5.0
 WRITES_MAX = 32
-"""Changes that are proposed at a time."""
+"""The maximum number of concurrent writes."""
 RETRY_S = 0.2
 """The pause after a change that failed."""
 CHECK_S = 60.0
-"""How often the clock is looked at while nothing happens."""
+"""The longest time between two checks of a rollout."""
 QUIET_S = 0.02
-"""Changes of services within this time are looked at together."""
+"""The runner waits this long after a change, so that it handles a burst of changes together."""
 
 log = structlog.get_logger()
 
 
 class RolloutRunner:
-    """Changes rollouts from one node. A change of a flag or service is work only for the rollouts that it concerns."""
+    """Advances rollouts on one node. When a flag or a service changes, only the affected rollouts are checked."""
 
     def __init__(self, node: UserNode, services: Services, reader: FlagReader) -> None:
-        """`node`: as its own members may use it."""
+        """`node` must have the rights of the system user."""
         self._node = node
         self._services = services
         self._reader = reader
         self._loop = asyncio.get_running_loop()
         self._active: dict[str, tuple[StoredFlag, Rollout]] = {}
-        """Rollouts that may change by themselves."""
+        """The rollouts that the runner may have to change, by flag name."""
         self._read_at: dict[str, float] = {}
-        """When this node read each of them."""
+        """When this node read each active rollout."""
         self._lowered: dict[str, Rollout] = {}
-        """Those whose steps are to be removed, each as it will be then."""
+        """For each flag whose scheduled steps must be removed, the rollout to write."""
         self._gated: dict[str, set[str]] = {}
-        """For each service, those of them that have a gate for it."""
+        """For each service, the flags whose active rollouts have a gate on that service."""
         self._crossed: dict[str, float] = {}
         """When this node noticed that a gate of a flag is crossed."""
         self._unchecked: dict[str, None] = {}
-        """Those to look at next, in this order."""
+        """The flags to check next, as an ordered set."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
-        """For each of the others, when to look at it again."""
+        """The timers that schedule the next check of each flag."""
         self._health: dict[str, tuple[int, int]] = {}
-        """The numbers of healthy and of all instances of services, until these change."""
+        """Caches each service's numbers of healthy and of all instances, until the service changes."""
         self._wake = asyncio.Event()
 
     def register(self, background: Background) -> None:
@@ -87,7 +87,7 @@ class RolloutRunner:
         background.task("rollouts: follow services", self._follow_services)
         background.task("rollouts: advance", self._act)
 
-    # --- what happens -------------------------------------------------------------------------------
+    # --- following flags and services ---------------------------------------------------------------
 
     async def _follow_flags(self) -> None:
         """Keeps the active rollouts current."""
@@ -102,7 +102,7 @@ class RolloutRunner:
                     await self._read(dict.fromkeys(stored + self._reader.known_keys()), slicer)
 
     async def _read(self, keys: Iterable[bytes], slicer: TimeSlicer) -> None:
-        """Takes over the current versions of flags."""
+        """Reads the current versions of these flags, and updates the active rollouts."""
         for key in keys:
             if slicer.due:
                 await slicer.pause()
@@ -126,7 +126,10 @@ class RolloutRunner:
                 self._check(stored.name)
 
     async def _overruled(self, stored: StoredFlag, slicer: TimeSlicer) -> Rollout | None:
-        """Returns the rollout without its steps; None: they stay. Reads no history after an ordinary change."""
+        """Returns the rollout without its steps if they must be removed, and None otherwise.
+
+        The key's history is not read if the change follows a known version and does not lower the percentage.
+        """
         rollout = None if stored.flag is None else stored.flag.definition.rollout
         if rollout is None or not rollout.steps or stored.fault:
             return None
@@ -177,14 +180,15 @@ class RolloutRunner:
             self._services.unsubscribe(subscription)
 
     def _check(self, *names: str) -> None:
-        """Has rollouts looked at soon."""
+        """Queues the rollouts of these flags for a check."""
         if names:
             self._unchecked.update(dict.fromkeys(names))
             self._wake.set()
 
     def _check_later(self, name: str, delay_s: float) -> None:
         self._cancel_timer(name)
-        # A node that has just started may soon learn from others that the flag is older.
+        # Check more often just after the node's start, because other members may still report that the flag is older
+        # than this node assumes.
         longest_s = min(1 + self._node.uptime_s / 4, CHECK_S)
         self._timers[name] = self._loop.call_later(min(delay_s, longest_s), self._check, name)
 
@@ -233,7 +237,8 @@ class RolloutRunner:
         if not rollout.steps or stored.fault:
             return CHECK_S
         age_s = self._node.ages.age_ms(kv.mod_revision) / 1000
-        # That age is rounded down, which would delay a step of a day by minutes.
+        # `age_s` is rounded down, which could delay a one-day step by minutes. So also use the time since this node
+        # read the flag.
         return (
             rollout.steps[0].after_s
             + later_s
@@ -241,7 +246,7 @@ class RolloutRunner:
         )
 
     def _fault(self, rollout: Rollout) -> str | None:
-        """Returns why the health of a service ends a rollout; None: it does not."""
+        """Returns why the health of a service ends a rollout, or None if no gate is crossed."""
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:
@@ -260,7 +265,7 @@ class RolloutRunner:
         return found
 
     async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
-        """Rolls a flag back, removes its steps or takes the next one, unless another node has done so."""
+        """Rolls a flag back, removes its steps or takes its next step, unless another node has done so."""
         if len(stored.kv.value) > QUICK_BYTES:
             await TimeSlicer(SYSTEM).pause()
         assert stored.flag is not None

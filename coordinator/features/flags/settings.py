@@ -26,12 +26,12 @@ class FlagSettings(Section):
 
     flag_origins: tuple[str, ...] = items(
         "https://shop.example",
-        "Sites whose pages may evaluate feature flags, or `*` for all.",
+        "The origins of the web pages that may evaluate feature flags, or `*` for all.",
         _check_origin,
     )
     flags_max: int = limit(
-        10_000, "Feature flags; further ones can't be created through the HTTP API."
+        10_000, "The maximum number of feature flags. The HTTP API refuses to create more."
     )
     flag_context_bytes_max: int = limit(
-        64 * KIB, "Size of the user's attributes in a request to evaluate flags."
+        64 * KIB, "The maximum size of the user's attributes in a request to evaluate flags."
     )

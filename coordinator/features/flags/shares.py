@@ -20,26 +20,36 @@ from coordinator_common.flags.values import text
 
 _FLAG_KEY = msgspec.json.encode({"var": targeting.FLAG_KEY})
 _VARYING = re.compile(rb'"(?:var|missing|missing_some|fractional|map|filter|all|some|none)":')
-"""The operators whose results depend on the user, and those that repeat work."""
+"""Matches the operators whose results depend on the user, and the operators that loop over lists."""
 
 
 class Share(Struct, kw_only=True):
-    """The users of a group who get a variant."""
+    """The percentage of a group's users who get one variant."""
 
-    variant: Annotated[str | None, Meta(description="null: the default in each program.")]
+    variant: Annotated[
+        str | None,
+        Meta(description="The name of the variant, or null if each program uses its own default."),
+    ]
     percent: float
 
 
 class Group(Struct, kw_only=True):
-    """The users who meet a condition of the rule, and no earlier one."""
+    """The users who meet a condition of a flag's targeting rule, and no earlier condition."""
 
-    when: Annotated[Any, Meta(description="The condition. Missing: all other users.")] = UNSET
+    when: Annotated[
+        Any,
+        Meta(
+            description="The condition that the group's users meet. It is missing for the last group, which has all "
+            "remaining users."
+        ),
+    ] = UNSET
     shares: (
         Annotated[
             list[Share],
             Meta(
-                description="Among users who have an id, and what the rule splits by. Missing: it depends on their "
-                "attributes."
+                description="How the group's users are divided among the variants, assuming that each user has an id "
+                "and any attribute that the rule splits by. The field is missing if the division depends on the "
+                "users' attributes."
             ),
         ]
         | UnsetType
@@ -47,11 +57,11 @@ class Group(Struct, kw_only=True):
 
 
 class _Unknown(Exception):
-    """The result of a rule depends on more than the hash of a user."""
+    """Raised if the result of a rule depends on more than the hash of a user."""
 
 
 def groups_of(flag: Flag) -> list[Group]:
-    """Returns who gets what while a flag is enabled, in the order in which it is decided."""
+    """Returns the groups of users of an enabled flag with their variants, in the order of the rule's conditions."""
     groups = []
     for when, result in _branches(flag, flag.definition.targeting or None):
         groups.append(group := Group(when=when))
@@ -63,7 +73,7 @@ def groups_of(flag: Flag) -> list[Group]:
 
 
 def condition_met(flag: Flag, user: str | None, attributes: Mapping[str, Any]) -> Any:
-    """Returns the first condition that a user meets, whose evaluation did not fail; UNSET: none."""
+    """Returns the first condition that a user meets, or UNSET. A condition that raises an error is not met."""
     for when, _ in _branches(flag, flag.definition.targeting or None):
         if when is UNSET or _evaluate(flag, {"!!": [when]}, user, attributes):
             return when
@@ -71,7 +81,7 @@ def condition_met(flag: Flag, user: str | None, attributes: Mapping[str, Any]) -
 
 
 def _branches(flag: Flag, rule: Any) -> Iterator[tuple[Any, Any]]:
-    """Yields the conditions that depend on the user with their results, and last UNSET with the result for others."""
+    """Yields `(condition, result)` for each branch that depends on the user, then `(UNSET, result)` for the rest."""
     while (arguments := _arguments(rule, "if", "?:")) is not None:
         rule = arguments[-1] if len(arguments) % 2 else None
         for when, result in zip(arguments[::2], arguments[1::2], strict=False):
@@ -84,7 +94,7 @@ def _branches(flag: Flag, rule: Any) -> Iterator[tuple[Any, Any]]:
 
 
 def _arguments(rule: Any, *operators: str) -> list[Any] | None:
-    """Returns the arguments of a rule; None: it has another operator."""
+    """Returns the arguments of a rule, or None if its operator is not in `operators`."""
     if not isinstance(rule, dict):
         return None
     ((operator, given),) = rule.items()
@@ -104,12 +114,12 @@ def _evaluate(
     try:
         return targeting.build({"if": [rule]}, flag.key, ())(user, attributes or {})
     except Exception:
-        # As for the whole rule: constants can be anything.
+        # A rule's constants can have any type, so catch every error, as the evaluation of a whole rule does.
         return None
 
 
 class _Tally:
-    """Adds up who gets which variant."""
+    """Adds up the fraction of users that gets each variant."""
 
     def __init__(self, flag: Flag) -> None:
         self._flag = flag
@@ -126,7 +136,10 @@ class _Tally:
         ]
 
     def _add(self, rule: Any, low: float, high: float, weight: float | None) -> None:
-        """Counts the users with hashes from `low` to `high`; `weight`: only this part of them, by another hash."""
+        """Adds the variants that `rule` gives to the users whose hashes are between `low` and `high`.
+
+        If a split by a different hash has selected only some of these users, `weight` is their fraction.
+        """
         when, rule = next(_branches(self._flag, rule))
         if when is not UNSET:
             raise _Unknown
@@ -153,7 +166,7 @@ class _Tally:
         other_hash = not isinstance(parts[0], list)
         if other_hash:
             by, *parts = parts
-            # Two such hashes may be the same.
+            # Give up on nested splits by custom values, because their hashes may not be independent.
             if weight is not None or _is_constant(by):
                 raise _Unknown
         weights = [part[1] if len(part) == 2 else 1 for part in parts]

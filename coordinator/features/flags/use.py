@@ -22,7 +22,7 @@ from coordinator_common.flags.table import encode_name
 
 PERIOD_S = 60.0
 ORPHANS_MAX = 10_000
-"""Records of deleted flags that are removed with one write."""
+"""The maximum number of records of deleted flags that are removed with one write."""
 PAGE_RECORDS = 500
 WRITE_S = 5.0
 STOP_S = 0.3
@@ -37,13 +37,13 @@ def key_of_use(name: str) -> bytes:
 
 
 class UseRecorder:
-    """Renews the times of the flags that this node evaluates."""
+    """Stores the time of the last evaluation of each flag that this node evaluates."""
 
     def __init__(self, node: Node) -> None:
-        """`node`: as its own members may use it."""
+        """`node` must have the rights of the system user."""
         self._node = node
         self.evaluated: set[str] = set()
-        """The flags that were evaluated since their times were last renewed."""
+        """The flags that were evaluated since the last call of `record`."""
 
     def register(self, background: Background) -> None:
         """Registers the task. When the node stops, the remaining records are written."""
@@ -56,7 +56,7 @@ class UseRecorder:
             await self.record()
 
     async def record(self, timeout_s: float = WRITE_S) -> None:
-        """Renews the times of the evaluated flags, if no other node has done so recently."""
+        """Stores the current time for each evaluated flag, if no other node has done so recently."""
         names = {name for name in self.evaluated if self._has_flag(key_of_use(name))}
         self.evaluated = set()
         known, now_s = {}, self._node.clock.now_s()
@@ -65,7 +65,8 @@ class UseRecorder:
                 known[name] = kv.value
         value = use.write_time(now_s)
         puts = [Put(key_of_use(name), value) for name in use.outdated(names, known, now_s)]
-        # Such records count for nobody's share, so those of deleted flags must not pile up. Programs write them too.
+        # Delete the records of deleted flags, including records that programs wrote. They count toward no user's fair
+        # share, so they must not pile up.
         deletes = [DeleteRange(Selector(key)) for key in await self._orphans()]
         if not puts and not deletes:
             return

@@ -14,31 +14,59 @@ from coordinator.http_framework.values import text_of
 from coordinator.state.commands import Compare, unchanged
 from coordinator_common.quota_keys import Amount, key_of
 
-HERE = "On the node that replies."
-
 
 class QuotaName(Struct, kw_only=True):
-    """Which quota: that of a prefix, or that of a user."""
+    """Parameters that select the quota of a prefix or of a user."""
 
-    prefix: Annotated[bytes, Meta(description="The keys that begin with this.")] = b""
-    user: Annotated[str, Meta(description="Instead of `prefix`: the name of a user.")] = ""
+    prefix: Annotated[
+        bytes, Meta(description="Selects the quota for the keys with this prefix.")
+    ] = b""
+    user: Annotated[
+        str, Meta(description="Selects the quota of this user. Give either `prefix` or `user`.")
+    ] = ""
 
 
 class QuotaAmounts(Struct, kw_only=True, forbid_unknown_fields=True):
-    """The first two are those of a prefix, the others those of a user."""
+    """The limits of a quota, or the amounts in use.
+
+    `keys` and `size_bytes` apply to a prefix. `sessions`, `watches` and `writes_per_s` apply to a user.
+    """
 
     keys: Amount | UnsetType = UNSET
-    size_bytes: Annotated[Amount, Meta(description="Of keys and values.")] | UnsetType = UNSET
+    size_bytes: (
+        Annotated[
+            Amount,
+            Meta(description="The total size of the keys and values under the prefix, in bytes."),
+        ]
+        | UnsetType
+    ) = UNSET
     sessions: Amount | UnsetType = UNSET
-    watches: Annotated[Amount, Meta(description="On each node.")] | UnsetType = UNSET
-    writes_per_s: Annotated[Amount, Meta(description="Through each node.")] | UnsetType = UNSET
+    watches: (
+        Annotated[
+            Amount,
+            Meta(description="The number of the user's watches, counted separately on each node."),
+        ]
+        | UnsetType
+    ) = UNSET
+    writes_per_s: (
+        Annotated[
+            Amount,
+            Meta(description="The user's writes per second, counted separately on each node."),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class Quota(Struct, kw_only=True):
     """The quota of a prefix or of a user."""
 
     prefix: str | UnsetType = UNSET
-    prefix_base64: Annotated[str, Meta(description="If it is not UTF-8 text.")] | UnsetType = UNSET
+    prefix_base64: (
+        Annotated[
+            str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
+        ]
+        | UnsetType
+    ) = UNSET
     user: str | UnsetType = UNSET
     limits: QuotaAmounts
     used: QuotaAmounts
@@ -46,41 +74,69 @@ class Quota(Struct, kw_only=True):
 
 
 class Quotas(Struct, kw_only=True):
-    """Prefixes, then users, each in ascending order."""
+    """The quotas of prefixes, followed by the quotas of users, each in ascending order."""
 
     quotas: list[Quota]
 
 
 class QuotaChanged(Struct, kw_only=True):
-    """The quota is set, or deleted."""
+    """The result of setting or deleting a quota."""
 
     revision: int
 
 
 class UserUsage(Struct, kw_only=True):
-    """What a user holds."""
+    """The resources that one user currently uses."""
 
-    user: Annotated[str, Meta(description="Empty: all callers without a login.")]
-    keys: Annotated[int, Meta(description="Those that the user wrote last.")]
+    user: Annotated[
+        str,
+        Meta(description="The user's name. An empty name stands for all callers without a login."),
+    ]
+    keys: Annotated[
+        int, Meta(description="The number of keys whose last write was made by this user.")
+    ]
     sessions: int
     space_bytes: Annotated[
-        int, Meta(description="What these and their stored results count in the size of the state.")
+        int,
+        Meta(
+            description="The bytes that the user's keys and sessions take in the state, including the results "
+            "that are stored for retried writes."
+        ),
     ]
-    watches: Annotated[int, Meta(description=HERE)]
-    subscriptions: Annotated[int, Meta(description=HERE)]
-    streams: Annotated[int, Meta(description=f"{HERE} Includes calls in progress and long polls.")]
-    connections: Annotated[int, Meta(description=HERE)]
-    writes: Annotated[int, Meta(description="Through that node, since it started.")]
+    watches: Annotated[
+        int, Meta(description="The number of the user's watches on the node that replies.")
+    ]
+    subscriptions: Annotated[
+        int, Meta(description="The number of the user's subscriptions on the node that replies.")
+    ]
+    streams: Annotated[
+        int,
+        Meta(
+            description="The number of the user's streams, calls in progress and long polls on the node that replies."
+        ),
+    ]
+    connections: Annotated[
+        int, Meta(description="The number of the user's connections on the node that replies.")
+    ]
+    writes: Annotated[
+        int,
+        Meta(
+            description="The number of the user's writes through the replying node since that node started."
+        ),
+    ]
 
 
 class Usage(Struct, kw_only=True):
-    """At most 10,000 users, in descending order of their space."""
+    """The resource usage of at most 10,000 users, in descending order of `space_bytes`."""
 
     users: list[UserUsage]
 
 
 async def list_quotas(call: HttpCall) -> Quotas:
-    """Returns the user's own quota, and those of the prefixes that it may read; with the role root, all."""
+    """Lists the caller's own quota, and the quotas of the prefixes that the caller may read.
+
+    A caller with the role root gets all quotas.
+    """
     call.node.require_user()
     await call.read()
     found = []
@@ -97,7 +153,10 @@ async def list_quotas(call: HttpCall) -> Quotas:
 
 
 async def set_quota(call: HttpCall, query: QuotaName, body: QuotaAmounts) -> QuotaChanged:
-    """Sets a quota, or replaces all of its limits. Needs the role root. With `If-Match: 0`, it must be new."""
+    """Sets a quota, or replaces all of its limits. Needs the role root.
+
+    With `If-Match: 0`, the request fails if the quota already exists.
+    """
     limits = msgspec.to_builtins(body)
     conditions = await _conditions(call, query)
     revision = await call.node.quotas.put(
@@ -130,7 +189,7 @@ async def _conditions(call: HttpCall, query: QuotaName) -> tuple[Compare, ...]:
 
 
 async def show_usage(call: HttpCall) -> Usage:
-    """Returns what the user holds of the limits that all share; with the role root, what every user does."""
+    """Returns how much of the shared resources the caller uses. A caller with the role root gets all users' usage."""
     found = call.node.quotas.usage()
     return Usage(users=[UserUsage(**each._asdict()) async for each in found])
 

@@ -1,4 +1,4 @@
-"""Quotas and usage in the HTTP API and in the metrics. `shares/` enforces them."""
+"""Adds quotas and usage to the HTTP API and to the metrics. `shares/` enforces the quotas."""
 
 from __future__ import annotations
 

@@ -15,10 +15,10 @@ _LABELS = ["kind", "name", "resource"]
 
 
 class QuotaMetrics(Collector):
-    """Users without a quota are not named: anyone who reaches a node may read its metrics."""
+    """Collects the metrics. It names no user without a quota, as anyone who reaches a node may read its metrics."""
 
     def __init__(self, node: UserNode) -> None:
-        """`node`: as its own members may use it."""
+        """`node` must have the rights of the system user."""
         self._quotas = node.quotas
 
     def collect(self) -> Iterator[Metric]:
@@ -30,7 +30,8 @@ class QuotaMetrics(Collector):
         )
         used = GaugeMetricFamily(
             "coordinator_quota_used",
-            "How much of them is used, with the same labels; not for `writes_per_s`.",
+            "The amount of each quota that is in use, by `kind`, `name` and `resource`. There is no series for "
+            "`writes_per_s`.",
             labels=_LABELS,
         )
         for quota in self._quotas.visible():
@@ -51,7 +52,7 @@ class QuotaMetrics(Collector):
         yield refusals
         yield counter(
             "coordinator_share_refusals",
-            "Requests that were refused because their caller held its fair share of a `resource`.",
+            "Requests that were refused because their caller already held its fair share of a `resource`.",
             "resource",
             by_shares,
         )

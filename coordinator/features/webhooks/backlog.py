@@ -21,7 +21,7 @@ COMBINED_BYTES_MAX = 64 * KIB
 SMALL_BYTES = 4 * KIB
 """A body up to this size is unlikely to fail because of its size."""
 GROW_AFTER = 16
-"""After this many full requests were accepted quickly, a limit that was lowered doubles."""
+"""A lowered size limit doubles after the target has quickly accepted this many requests of over half the limit."""
 
 
 def changes_in(batches: Iterable[MatchedBatch]) -> Iterator[Change]:
@@ -78,7 +78,7 @@ class Backlog:
 
     def next(self) -> Request:
         """Returns a request with the oldest changes. There must be at least one."""
-        # Each revision is first offered as a whole, even if the target has refused others of its size.
+        # Each revision is first offered as a whole, even if the target has refused other revisions of that size.
         return self._within(self._limit if self._changes[0].offset else self._size_max)
 
     def smaller(self, request: Request, refusal: NotDelivered, times: int) -> Request | None:
@@ -91,19 +91,21 @@ class Backlog:
         if refusal.too_large:
             due = plan.count > 1 or size > KIB
         elif refusal.status == HTTPStatus.INTERNAL_SERVER_ERROR and not combined:
-            # This is far more often an outage than a limit, and so no reason to split a revision.
+            # Status 500 means an outage far more often than a size limit, so don't split a revision for it.
             due = False
         elif plan.count == 1:
-            # Only the value can be shortened. That loses data, so what may be a mere outage must not cause it.
+            # A single change can shrink only by truncating its value. That loses data, so don't do it after a failure
+            # that may be just an outage.
             due = False
         elif refusal.timed_out:
-            # The target may have processed the request, so it gets a chance to recognize the id.
+            # The target may have processed the request, so first repeat it unchanged, which lets the target detect the
+            # duplicate by its id.
             due = times >= (2 if combined or size > SMALL_BYTES else 5)
         else:
             due = size > SMALL_BYTES and times >= (2 if refusal.dropped else 5)
         if not due:
             return None
-        # Without a clear refusal, each step takes several attempts, so the steps are larger.
+        # Without status 413, each reduction takes several attempts, so reduce the size faster.
         limit = size // (2 if refusal.too_large else 4)
         if plan.count == 1:
             found = self._request(1, limit)
@@ -113,7 +115,7 @@ class Backlog:
         return found if len(found.body) < size else None
 
     def remove(self, request: Request, *, quick: bool) -> None:
-        """Removes the changes of an accepted request. `quick` says whether the target had much time left."""
+        """Removes the changes of an accepted request. `quick` says whether it ended well within the timeout."""
         self._drop(_plan_of(request).count)
         self._quick += quick and 2 * len(request.body) > self._limit
         if self._quick >= GROW_AFTER:
@@ -124,7 +126,7 @@ class Backlog:
             self._changes.popleft()
 
     def _within(self, part_bytes_max: int, count_max: int | None = None) -> Request:
-        """Returns a request with whole revisions if one fits the limit, and else with what fits of the first one."""
+        """Returns a request with whole revisions if at least one fits, and else with a part of the first revision."""
         count = self._fitting_revisions()
         if not count:
             count = self._fitting_changes(part_bytes_max)

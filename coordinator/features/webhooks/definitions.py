@@ -34,7 +34,10 @@ from coordinator_common.webhook_keys import (
 )
 
 ROOT = WEBHOOKS
-"""Changes below it are never delivered: they contain secrets, and each delivery makes some."""
+"""The prefix of the webhooks' own keys.
+
+Changes of these keys are never delivered, because they contain secrets, and each delivery causes more of them.
+"""
 # "0" is the character after "/".
 ALL_DEFINITIONS = Selector(DEFINITIONS, DEFINITIONS[:-1] + b"0")
 PROGRESS = ROOT + b"progress/"
@@ -42,7 +45,7 @@ PROGRESS = ROOT + b"progress/"
 DELIVERIES_MAX = 10
 """How many of a webhook's last requests are kept."""
 
-# With bounds, as clients may write these keys, too.
+# The stored numbers have bounds, because clients may write these keys, too.
 TimeMs = Annotated[int, msgspec.Meta(ge=0, lt=1 << 47)]
 
 
@@ -54,9 +57,9 @@ class Sent(msgspec.Struct, frozen=True, array_like=True):
     attempts: Count
     duration_ms: Count
     status: Count
-    """0: there was no answer."""
+    """The HTTP status of the answer, or 0 if there was no answer."""
     error: str
-    """Empty: it was accepted."""
+    """Why the request failed; empty if the target accepted it."""
 
 
 class Plan(msgspec.Struct, frozen=True, array_like=True):
@@ -69,18 +72,18 @@ class Plan(msgspec.Struct, frozen=True, array_like=True):
     """How many changes of the request's first revision were in earlier requests."""
     count: Annotated[int, msgspec.Meta(ge=1, lt=1 << 62)]
     change_bytes_max: Count
-    """The values of larger changes are truncated."""
+    """A change that is larger than this many bytes has its value truncated."""
 
 
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How far a webhook has come. Written by the node that delivers it."""
+    """The delivery progress of a webhook. The node that delivers the webhook writes this record."""
 
     revision: Annotated[int, msgspec.Meta(ge=-1, lt=1 << 62)]
-    """Everything up to it is delivered."""
+    """All changes up to this revision have been delivered."""
     waiting: bool = False
-    """Whether there was more to deliver at that moment."""
+    """Whether there was more to deliver when this record was written."""
     error: str = ""
-    """Why the last request failed; empty: it did not."""
+    """Why the last request failed; empty if it succeeded."""
     failing_since_ms: TimeMs = 0
     retry_ms: TimeMs = 0
     """The target has asked for no request before this time."""
@@ -99,22 +102,22 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.deliveries[0].revision if self.deliveries and self.deliveries[0].error else 0
 
     def retry_ms_of(self, webhook: Webhook) -> int:
-        """Returns the time before which no request may be sent; 0: there is none."""
+        """Returns the time before which no request may be sent, or 0 if the target has asked for no delay."""
         return self.retry_ms if self.retry_of == webhook.changed else 0
 
 
 class Webhook(msgspec.Struct, frozen=True):
-    """A webhook as its keys describe it."""
+    """A webhook, parsed from the key with its definition."""
 
     id: str
     definition: Definition
     owner: str
     owned_at: int
-    """The revision at which the owner wrote it; see `Accounts.owns`."""
+    """The revision at which the owner wrote the definition; see `Accounts.owns`."""
     created: int
-    """The revision that created it."""
+    """The revision that created the webhook."""
     changed: int
-    """The revision that last changed its definition."""
+    """The revision that last changed the webhook's definition."""
     selector: Selector
     target: HttpTarget
     signing_key: bytes
@@ -125,7 +128,7 @@ class Webhook(msgspec.Struct, frozen=True):
         return slot_of("webhooks", self.id)
 
     def having(self, **changes: object) -> Put:
-        """Returns the write with which a member changes fields of the definition. The owner stays."""
+        """Returns the write with which a member changes fields of the definition. The owner is preserved."""
         definition = msgspec.structs.replace(self.definition, owner=self.owner, **changes)
         return Put(definition_key(self.id), msgspec.json.encode(definition))
 
@@ -151,13 +154,13 @@ def read_webhooks(state: State, limits: Limits, most: int) -> Iterator[Webhook]:
 
 
 def read_webhook(state: State, id: str, limits: Limits) -> Webhook | None:
-    """Returns a webhook; None: it does not exist."""
+    """Returns a webhook, or None if it does not exist or its definition is invalid."""
     kv = state.get(definition_key(id))
     return None if kv is None else _read(kv, limits)
 
 
 def read_progress(state: State, webhook: Webhook) -> Progress:
-    """Returns how far a webhook has come."""
+    """Returns the saved progress of a webhook, or its starting point if no valid progress is saved."""
     kv = state.get(progress_key(webhook.id))
     if kv is not None:
         try:

@@ -1,7 +1,7 @@
 """Delivers one webhook: sends all changes that its owner may read, in order, retrying until the target accepts.
 
-Before a request is sent, its plan is saved with the progress. Whichever node continues the delivery therefore repeats
-at most that request, with the same body and the same id.
+Before a request is sent, its `Plan`, which says which changes the request contains, is saved with the progress.
+Whichever node continues the delivery therefore repeats at most that request, with the same body and the same id.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from coordinator.work.steps import TimeSlicer
 SAVE_S = 1.0
 """How long the result of a request may remain unsaved."""
 GATHER_S = 0.05
-"""The least time between two requests of a webhook that keeps up. It limits the writes that save their plans."""
+"""The minimum time between requests of a webhook without a backlog. It limits how often plans are written."""
 IDLE_S = 5.0
 """How often an idle webhook checks whether its progress should be saved."""
 RETRY_S = 1.0
-"""The pause after the first failure. It doubles with each further one."""
+"""The pause after the first failure. It doubles with each further failure."""
 SAVE_ATTEMPTS = 3
 """If plans could not be saved this many times in a row, requests are sent without a saved plan."""
 JITTER = 0.2
-"""The share by which pauses vary."""
+"""The fraction by which retry delays vary at random."""
 
 Save = Callable[[Webhook, Progress], Awaitable[bool]]
 Pause = Callable[[Webhook], Awaitable[bool]]
@@ -61,9 +61,10 @@ class Delivery:
         metrics: WebhookMetrics,
         settings: WebhookSettings,
     ) -> None:
-        """`owner`: the node as the owner may use it. `save` and `pause` return whether their write was applied.
+        """`owner` is the node, limited to the rights of the webhook's owner.
 
-        `confirmed`: whether it is certain that no other node delivers this webhook.
+        `save` and `pause` return whether their write was applied. `confirmed` returns whether it is certain that no
+        other node delivers this webhook.
         """
         self.webhook = webhook
         self._progress = self._saved = progress
@@ -81,7 +82,7 @@ class Delivery:
         self._hold(progress.retry_ms_of(webhook) / 1000 - owner.clock.now_s())
 
     async def run(self) -> None:
-        """Delivers until it is cancelled. Then it saves the progress."""
+        """Delivers changes until the task is cancelled, and then saves the progress."""
         try:
             await self._deliver()
         finally:
@@ -103,7 +104,7 @@ class Delivery:
                     await self._send(compacted_request(self.webhook.id, revision))
                     failures = 0
                     continue
-                # The owner may not read the keys, or this node has too many watches.
+                # Retry later. Either the owner lacks the right to read the keys, or this node has too many watches.
                 await self._note_failure(error.message)
             failures += 1
             await asyncio.sleep(self._pause_s(failures))
@@ -143,7 +144,10 @@ class Delivery:
             await slicer.step()
 
     async def _send(self, request: Request, backlog: Backlog | None = None) -> None:
-        """Sends a request until the target accepts it, or a smaller one, whose changes then leave the backlog."""
+        """Retries a request until the target accepts it, and then removes its changes from the backlog.
+
+        If the failures may be caused by the request's size, a smaller request replaces it.
+        """
         failures = suspicious = 0
         while isinstance(result := await self._try(request), NotDelivered):
             failures += 1
@@ -167,7 +171,8 @@ class Delivery:
         if self._saved.request == request.plan:
             self._failed_saves = 0
             return True
-        # An alarm or a quota may block this write for a long time, and the changes matter more than a stable id.
+        # An alarm or a quota may block this write for a long time. After `SAVE_ATTEMPTS` failures, send the request
+        # anyway, because delivering the changes matters more than a stable request id.
         self._failed_saves += 1
         if self._failed_saves == SAVE_ATTEMPTS:
             log.warning(
@@ -177,7 +182,7 @@ class Delivery:
         return self._failed_saves >= SAVE_ATTEMPTS
 
     async def _try(self, request: Request) -> Sent | NotDelivered:
-        """Sends a request once, when the target wants it."""
+        """Sends a request once, after any delay that the target has asked for with `Retry-After`."""
         if (wait_s := self._retry_at - self._loop.time()) > 0:
             await asyncio.sleep(wait_s)
         if not await self._announce(request):
@@ -208,12 +213,12 @@ class Delivery:
         """Returns the last requests, including a new attempt."""
         earlier = self._progress.deliveries
         if earlier and earlier[0].error:
-            # Nothing else is sent until a request is accepted.
+            # After a failure, every attempt is a retry, so update the newest entry instead of adding one.
             return replace(sent, attempts=earlier[0].attempts + 1), *earlier[1:]
         return sent, *earlier[: DELIVERIES_MAX - 1]
 
     def _hold(self, pause_s: float) -> float:
-        """Delays the next request as the target has asked; returns the pause, which is limited."""
+        """Delays the next request by `pause_s`, capped at `webhook_retry_after_ms_max`. Returns the actual delay."""
         pause_s = min(pause_s, self._settings.webhook_retry_after_ms_max / 1000)
         self._retry_at = self._loop.time() + pause_s
         return pause_s
@@ -235,7 +240,7 @@ class Delivery:
         return pause_s * random.uniform(1 - JITTER, 1 + JITTER)
 
     async def _note_refusal(self, sent: Sent, retry_after_s: float) -> None:
-        """Records a failed request. If the target is gone, it pauses the webhook, and then does not return."""
+        """Records a failed request. After status 410, pauses the webhook and waits until the task is cancelled."""
         pause_s = self._hold(retry_after_s)
         self._progress = replace(
             self._progress,
@@ -245,7 +250,7 @@ class Delivery:
         )
         await self._note_failure(sent.error)
         if sent.status == HTTPStatus.GONE and await self._pause(self.webhook):
-            # Until this node has noticed the change, and cancels the delivery.
+            # Wait until the runner notices that the webhook is paused, and cancels this task.
             await self._loop.create_future()
 
     async def _note_failure(self, error: str) -> None:
@@ -269,7 +274,7 @@ class Delivery:
             self._metrics.failing[self.webhook.id] = False
             self._progress = Progress(feed.seen, deliveries=self._progress.deliveries)
             await self._store()
-        # Not each time that something else has changed: only before the history after the saved revision is deleted.
+        # Don't save after every change of unrelated keys, but only when compaction is approaching the saved revision.
         elif self._saved.revision < (state.compacted_revision + state.revision) // 2:
             self._progress = replace(self._progress, revision=feed.seen)
             await self._store()

@@ -24,11 +24,23 @@ from coordinator.http_framework.values import (
 T = TypeVar("T")
 
 Url = Annotated[
-    str, Meta(description="`http://…` or `https://…`, in a network that the operator allows.")
+    str,
+    Meta(
+        description="The `http://` or `https://` URL to which changes are sent. Its host must be in a network "
+        "that the setting `webhook_networks` allows."
+    ),
 ]
-TextPrefix = Annotated[str, Meta(description="Deliver changes of all keys that begin with this.")]
+TextPrefix = Annotated[
+    str, Meta(description="Deliver changes of all keys that begin with this prefix.")
+]
 Service = Annotated[str, Meta(description="Deliver changes of the keys of this service.")]
-Paused = Annotated[bool, Meta(description="Nothing is delivered until it continues.")]
+Paused = Annotated[
+    bool,
+    Meta(
+        description="True pauses the webhook, and false resumes it. Nothing is delivered while the webhook is "
+        "paused."
+    ),
+]
 
 
 class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -42,26 +54,36 @@ class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
     service: Service | UnsetType = UNSET
     start: (
         Annotated[
-            Revision, Meta(description="The first revision to deliver; by default, the next one.")
+            Revision,
+            Meta(
+                description="The first revision to deliver. By default, only future changes are delivered."
+            ),
         ]
         | UnsetType
     ) = msgspec.field(name="from", default=UNSET)
 
 
 class WebhookDelivery(Struct, kw_only=True):
-    """A request to the target, and the result of its last attempt."""
+    """A request to a webhook's target, and the result of its last attempt."""
 
     time: str
-    revision: Annotated[int, Meta(description="It has the changes up to this revision.")]
+    revision: Annotated[
+        int, Meta(description="The request covers the changes up to this revision.")
+    ]
     accepted: bool
     attempts: int
     duration_ms: int
-    status: Annotated[int, Meta(description="That of the answer, if any.")] | UnsetType = UNSET
-    error: Annotated[str, Meta(description="Why it was not accepted.")] | UnsetType = UNSET
+    status: (
+        Annotated[
+            int, Meta(description="The HTTP status of the target's answer, if the target answered.")
+        ]
+        | UnsetType
+    ) = UNSET
+    error: Annotated[str, Meta(description="Why the request was not accepted.")] | UnsetType = UNSET
 
 
 class WebhookReply(Struct, kw_only=True):
-    """A webhook."""
+    """A webhook with its delivery status."""
 
     id: str
     url: Url
@@ -70,28 +92,55 @@ class WebhookReply(Struct, kw_only=True):
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
     service: Service | UnsetType = UNSET
-    owner: Annotated[str, Meta(description="It delivers what this user may read.")] | UnsetType = (
-        UNSET
-    )
+    owner: (
+        Annotated[
+            str,
+            Meta(
+                description="The user who created the webhook. The webhook delivers only changes that this user may "
+                "read."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     state: Annotated[
         Literal["active", "failing", "paused"],
-        Meta(description="`failing`: the last request failed, and is sent again."),
+        Meta(
+            description="The state of the webhook. `failing` means that the last request failed and is being "
+            "retried."
+        ),
     ]
     gone: (
-        Annotated[bool, Meta(description="It is paused because its target answered 410.")]
+        Annotated[
+            bool,
+            Meta(
+                description="True if the webhook was paused because its target answered with status 410."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     revision: Annotated[
         int,
-        Meta(description="Everything up to it is delivered; possibly more, for about a second."),
+        Meta(
+            description="All changes up to this revision have been delivered. The value may lag behind the "
+            "deliveries by about a second."
+        ),
     ]
     behind: Annotated[
-        int, Meta(description="How many revisions are newer, if there is something to deliver.")
+        int,
+        Meta(
+            description="The number of revisions by which the webhook is behind the cluster, or 0 if there is "
+            "nothing to deliver."
+        ),
     ]
     error: Annotated[str, Meta(description="Why the last request failed.")] | UnsetType = UNSET
     since: Annotated[str, Meta(description="When requests began to fail.")] | UnsetType = UNSET
     retry: (
-        Annotated[str, Meta(description="Until when it waits because of `Retry-After`.")]
+        Annotated[
+            str,
+            Meta(
+                description="The time until which the webhook waits, because its target sent `Retry-After`."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     deliveries: Annotated[
@@ -105,7 +154,10 @@ class CreatedWebhook(WebhookReply, kw_only=True):
     """A new webhook."""
 
     secret: Annotated[
-        str, Meta(description="The key of the signatures. No other reply contains it.")
+        str,
+        Meta(
+            description="The secret with which the webhook's requests are signed. No other reply contains it."
+        ),
     ]
 
 
@@ -116,20 +168,20 @@ class Webhooks(Struct, kw_only=True):
 
 
 class WebhookPath(Struct, kw_only=True):
-    """Which webhook."""
+    """The path parameter that names a webhook."""
 
     id: str
 
 
 class WebhookChange(Struct, kw_only=True, forbid_unknown_fields=True):
-    """What to change."""
+    """A change of a webhook. Omitted fields keep their values."""
 
     paused: Paused | UnsetType = UNSET
     url: Url | UnsetType = UNSET
 
 
 class Deleted(Struct, kw_only=True):
-    """The webhook is deleted."""
+    """The result of deleting a webhook."""
 
     revision: int
 
@@ -152,7 +204,7 @@ class WebhookApi:
         )
 
     async def list_webhooks(self, call: HttpCall) -> Webhooks:
-        """Returns the user's webhooks; with the role root, all."""
+        """Lists the caller's webhooks. A caller with the role root gets all webhooks."""
         return Webhooks(webhooks=list(map(_reply, await self._manager.list_all(_client(call)))))
 
     async def show_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookReply:
@@ -160,7 +212,7 @@ class WebhookApi:
         return _reply(await self._manager.show(_client(call), query.id))
 
     async def create_webhook(self, call: HttpCall, body: NewWebhook) -> CreatedWebhook:
-        """Begins to send changes to a URL. Only this reply contains the secret of the signatures."""
+        """Creates a webhook that sends changes of keys to a URL. Only this reply contains the signing secret."""
         report = await self._manager.create(
             _client(call),
             body.url,
@@ -175,17 +227,17 @@ class WebhookApi:
     async def change_webhook(
         self, call: HttpCall, query: WebhookPath, body: WebhookChange
     ) -> WebhookReply:
-        """Pauses a webhook, lets it continue where it was, or gives it another URL."""
+        """Pauses a webhook, resumes it where it stopped, or changes its URL."""
         paused, url = _given(body.paused), _given(body.url)
         return _reply(await self._manager.change(_client(call), query.id, paused, url))
 
     async def delete_webhook(self, call: HttpCall, query: WebhookPath) -> Deleted:
-        """Ends a webhook. A request that is under way may still arrive."""
+        """Deletes a webhook. A request that is under way may still arrive."""
         check = Conditions.of(call.request).require
         return Deleted(revision=await self._manager.delete(_client(call), query.id, check))
 
     async def test_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookDelivery:
-        """Sends one request of the type `test`, also while the webhook is paused, and returns the result."""
+        """Sends one request of the type `test` to the target, even if the webhook is paused, and returns the result."""
         return _delivery(await self._manager.test(_client(call), query.id))
 
 
@@ -235,7 +287,7 @@ def _given(value: T | UnsetType) -> T | None:
 
 
 def _optional(field: str, text: str | UnsetType, encoded: str | UnsetType) -> bytes | None:
-    """Returns the bytes that a client gave in one of two forms; None: in neither. Raises RequestError."""
+    """Returns the bytes that a client gave as text or in base64, or None if it gave neither. Raises RequestError."""
     if isinstance(text, UnsetType) and isinstance(encoded, UnsetType):
         return None
     return bytes_of(field, text, encoded)

@@ -1,7 +1,7 @@
 """Creates, shows, changes, tests and deletes webhooks, for all interfaces.
 
-Users see and change their own webhooks; the role root sees and changes all. The member writes the webhooks' keys in its
-own name, so users need no access to those keys. Methods raise RequestError.
+Users see and change their own webhooks; the role root sees and changes all webhooks. The member writes the webhooks'
+keys as the system user, so users need no access to those keys. Methods raise RequestError.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from coordinator_common.check_definitions import InvalidCheck
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10
-"""How often a change is tried again because somebody else made one at the same time."""
+"""The maximum number of attempts of a change that conflicts with concurrent changes."""
 LOOKUP_S = 2.0
 _CHANGED = "others change webhooks at the same time"
 
@@ -62,31 +62,31 @@ State = Literal["active", "failing", "paused"]
 
 
 class Client(NamedTuple):
-    """Who asks."""
+    """The caller of an operation, over either HTTP or gRPC."""
 
     node: UserNode
     address: str
     deadline_s: Callable[[], float]
     read: Callable[[], Awaitable[object]]
-    """Returns when the state can be read."""
+    """Waits until the state is current enough to be read."""
     check: Callable[[], None]
     """Raises RequestError if the client's credentials have become invalid."""
 
 
 class Report(NamedTuple):
-    """A webhook, and how it is doing."""
+    """A webhook, and its delivery status."""
 
     webhook: Webhook
     progress: Progress
     state: State
     behind: int
-    """How many revisions are newer, if there is something to deliver."""
+    """The number of revisions by which the webhook is behind, or 0 if there is nothing to deliver."""
     retry_ms: int
-    """Until when it waits, as its target has asked; 0: it does not."""
+    """The time until which the target has asked the webhook to wait, or 0 if the webhook is not waiting."""
 
 
 class WebhookManager:
-    """What users can do with webhooks."""
+    """The operations on webhooks that the HTTP and gRPC APIs share."""
 
     def __init__(self, host: Host, resolver: Resolver) -> None:
         self._audit = host.audit
@@ -117,7 +117,10 @@ class WebhookManager:
         start: int | None,
         start_field: str = "from",
     ) -> Report:
-        """Creates a webhook. It delivers from revision `start`, which errors call `start_field`, or from now on."""
+        """Creates a webhook that delivers changes from revision `start`, or from now on if `start` is None.
+
+        `start_field` is the name of `start` in error messages.
+        """
         client.node.require(Range(select(self._limits, prefix, key, service)))
         await self._check_url(url)
         await _read(client)
@@ -125,7 +128,8 @@ class WebhookManager:
         definition = Definition(url, new_secret(), client.node.user, prefix, key, service, start)
         id = secrets.token_hex(8)
         for _ in range(ATTEMPTS_MAX):
-            # The member writes it, so nothing else notices if the user was deleted meanwhile.
+            # Check the credentials again. The write is made as the system user, so it would succeed even if the caller
+            # was deleted meanwhile.
             client.check()
             if await self._create(client, id, definition):
                 self._record(client, "create webhook", id, url, paused=False)
@@ -133,7 +137,7 @@ class WebhookManager:
         raise _busy(_CHANGED)
 
     async def change(self, client: Client, id: str, paused: bool | None, url: str | None) -> Report:
-        """Changes what is not None. In any case, it ends a wait that the target has asked for."""
+        """Sets `paused` and `url` unless they are None. Every call also ends a wait for the target's `Retry-After`."""
         await _read(client)
         if url is not None:
             self._find(client, id)
@@ -273,7 +277,7 @@ class WebhookManager:
         return outcome.result
 
     def _record(self, client: Client, action: str, id: str, url: str, *, paused: bool) -> None:
-        """Writes to the audit log where changes go. The rest of the URL may be secret."""
+        """Records an action in the audit log, with only the URL's host and port, because the rest may be secret."""
         target = parse_url(url).authority
         event = change(action, webhook=id, target=target, paused=str(paused).lower())
         self._audit.record(

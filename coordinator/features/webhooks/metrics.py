@@ -12,16 +12,16 @@ from coordinator.metrics.measures import SHORT_S, Histogram
 
 
 class WebhookMetrics(Collector):
-    """The figures since the node started."""
+    """The delivery statistics since the node started."""
 
     def __init__(self) -> None:
         self.failing: dict[str, bool] = {}
         """The webhooks that this node delivers, and whether the last request of each failed."""
         self.accepted = Histogram(SHORT_S)
-        """How long requests took that were accepted."""
+        """The durations of the requests that targets accepted."""
         self.failed = 0
         self.gone = 0
-        """Of all webhooks of the cluster."""
+        """The number of webhooks in the whole cluster that are paused because of status 410."""
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""

@@ -20,15 +20,15 @@ from coordinator.state.model import Event
 
 
 class Body(msgspec.Struct, kw_only=True):
-    """What a target receives."""
+    """The JSON body of a request to a webhook's target."""
 
     type: str
-    """`changes`; `compacted`: the changes up to `revision` are lost, as history was deleted; or `test`."""
+    """`changes`, `test`, or `compacted`, which means that the changes up to `revision` were lost to compaction."""
     webhook: str
     revision: int
-    """Everything up to it is delivered."""
+    """With this request, all changes up to this revision have been delivered."""
     events: list[msgspec.Raw]
-    """Each is an encoded `RevisionChanges`."""
+    """Each item is an encoded `RevisionChanges`."""
 
 
 class Request(NamedTuple):
@@ -37,9 +37,9 @@ class Request(NamedTuple):
     id: str
     body: bytes
     revision: int
-    """Once it is accepted, everything up to this revision is delivered."""
+    """Once the request is accepted, everything up to this revision is delivered."""
     plan: Plan | None = None
-    """It is None if the request contains no changes."""
+    """Says how to rebuild the request. It is None if the request contains no changes."""
 
 
 @dataclass
@@ -101,8 +101,8 @@ def compacted_request(webhook: str, revision: int) -> Request:
 
 
 def trial_request(webhook: str, revision: int) -> Request:
-    """Returns a request without changes, with which users test a target. `revision`: what is delivered already."""
-    # Targets ignore an id that they have seen.
+    """Returns a request without changes, for testing a target. `revision` is the last delivered revision."""
+    # Use a random id, because targets ignore a request whose id they have seen before.
     return _request("test", webhook, revision, [])._replace(id=secrets.token_hex(16))
 
 

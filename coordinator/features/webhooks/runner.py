@@ -67,7 +67,7 @@ class WebhookRunner:
             self._node, settings.timing.checks_session_ttl_ms, self._reconcile, "deliveries"
         )
         self._webhooks: dict[str, Webhook] = {}
-        """Those that should be delivered, by this or another node."""
+        """The webhooks that should be delivered, by this or another node."""
         self._running: dict[str, tuple[Webhook, asyncio.Task[None]]] = {}
         self._ending: dict[str, asyncio.Task[None]] = {}
         """Cancelled deliveries that still save their progress."""
@@ -123,7 +123,7 @@ class WebhookRunner:
             del self._ending[id]
 
     async def _run(self, webhook: Webhook, previous: asyncio.Task[None] | None) -> None:
-        """Delivers a webhook until it is cancelled. `previous`: delivered it before, and is ending."""
+        """Delivers a webhook until cancelled. First waits for `previous`, the webhook's earlier task, to end."""
         if previous is not None:
             await asyncio.wait({previous})
         while True:
@@ -154,20 +154,20 @@ class WebhookRunner:
         )
 
     async def _save(self, webhook: Webhook, progress: Progress) -> bool:
-        """Writes how far a webhook has come, unless it is deleted."""
+        """Saves the progress of a webhook, unless the webhook was deleted. Returns whether the progress was saved."""
         definition = Selector(definition_key(webhook.id))
         exists = Compare(definition, Operator.EQUAL, Target.CREATE_REVISION, webhook.created)
         put = Put(progress_key(webhook.id), msgspec.json.encode(progress))
         return await self._write(webhook, exists, put)
 
     async def _pause(self, webhook: Webhook) -> bool:
-        """Pauses a webhook whose target is gone, unless it was changed: it may have another target by now."""
+        """Pauses a webhook after status 410, unless the webhook was changed and so may have another target by now."""
         log.warning("the target of a webhook answered 410, which pauses it", webhook=webhook.id)
         put = webhook.having(paused=True, gone=True)
         return await self._write(webhook, unchanged(put.key, webhook.changed), put)
 
     async def _write(self, webhook: Webhook, condition: Compare, put: Put) -> bool:
-        """Writes on a condition, unless the webhook belongs to another node by now. Returns whether it did."""
+        """Writes if `condition` holds and this node still holds the webhook's slot. Returns whether it wrote."""
         revision = self._assignment.held.get(webhook.slot)
         if revision is None:
             return False

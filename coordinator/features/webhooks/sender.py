@@ -29,9 +29,13 @@ from coordinator_common.check_definitions import HttpTarget
 
 USER_AGENT = "coordinator-webhook"
 ANSWER_SIZE_BYTES_MAX = 16 * 1024
-"""After a longer answer, the connection is closed instead of being used again."""
+"""After an answer longer than this, the connection is closed instead of being used again."""
 KEEP_ALIVE_S = 2.0
-"""How long an idle connection is kept. Servers close theirs after a longer time, possibly as a request arrives."""
+"""How long an idle connection is kept.
+
+The time is shorter than servers' idle timeouts, so that a server does not close the connection just as a request
+arrives.
+"""
 
 
 class NotDelivered(Exception):
@@ -48,7 +52,7 @@ class NotDelivered(Exception):
     ) -> None:
         super().__init__(message)
         self.status = status
-        """0: there was no answer."""
+        """The HTTP status of the answer, or 0 if there was no answer."""
         self.retry_after_s = retry_after_s
         """The pause that the target asked for, which may be infinite."""
         self.too_large = status == 413
@@ -69,7 +73,7 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
     if value.isascii() and value.isdigit():
         return float(value)
     until = _read_date(value)
-    # By the target's own clock, which may differ from ours.
+    # Measure the delay by the target's own clock, which may differ from ours.
     now = _read_date(headers.get("Date", "")) or time.time()
     return 0.0 if until is None else max(until - now, 0.0)
 
@@ -89,7 +93,7 @@ def sign(key: bytes, id: str, timestamp: int, body: bytes) -> str:
 
 
 class Sender:
-    """The connection to one target. `key`: that of the signatures. `now_s` returns the time for them."""
+    """The connection to one target. `key` signs the requests, and `now_s` returns the time for their timestamps."""
 
     def __init__(
         self,
@@ -143,7 +147,7 @@ class Sender:
     async def send(self, id: str, body: bytes) -> int:
         """Returns the status with which the target accepted a request. Raises NotDelivered.
 
-        `id`: the same if the request is repeated.
+        `id` must stay the same if the request is repeated.
         """
         self._reached = False
         try:
@@ -167,7 +171,7 @@ class Sender:
         raise NotDelivered(one_line(failure), dropped=self._reached)
 
     async def _post(self, address: Address, id: str, body: bytes) -> int:
-        """Returns the status of success. Raises NotDelivered, or OSError if there was no connection."""
+        """Posts to one address, and returns the 2xx status. Raises NotDelivered, or OSError if there was no connection."""
         target, now = self._target, int(self._now_s())
         try:
             async with self._open().post(
@@ -199,7 +203,7 @@ class Sender:
 
 
 async def _skip(response: aiohttp.ClientResponse) -> None:
-    """Reads an answer to its end, or closes the connection if it is long."""
+    """Reads an answer to its end, or closes the connection if the answer is too long."""
     size = 0
     while chunk := await response.content.readany():
         size += len(chunk)

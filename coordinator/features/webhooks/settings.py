@@ -13,12 +13,12 @@ class WebhookSettings(Section):
     """The settings of webhooks."""
 
     webhook_networks: tuple[str, ...] = networks(
-        "Networks that webhooks may connect to; empty: webhooks are disabled."
+        "The networks that webhooks may connect to. If the list is empty, webhooks are disabled."
     )
-    webhooks_max: int = limit(100, "Webhooks of all users.")
+    webhooks_max: int = limit(100, "The maximum number of webhooks of all users together.")
     webhook_body_bytes_max: int = limit(
         256 * KIB,
-        "Approximate size of a webhook's request; values that are too large for it are truncated.",
+        "The approximate maximum size of a webhook's request body. A value that does not fit is truncated.",
     )
     webhook_request_ms: int = timing(
         10_000, "How long the target of a webhook may take to answer a request."
