@@ -41,7 +41,7 @@ MUTATIONS = [
     Mutation(
         "parts-for-the-default-profile-reach-no-other-program",
         f"{GATEWAY}/spring_sources.py",
-        "if first_answer and source.directives.on_profile is not None:",
+        "if first_answer and each.source.directives.on_profile is not None:",
         "if False:",
         SPRING,
     ),

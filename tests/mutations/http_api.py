@@ -38,7 +38,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-conditional-write-is-compared-when-it-is-applied",
-        f"{REST}/keys.py",
+        "coordinator/http_framework/key_writes.py",
         "        txn = Txn((unchanged,), ",
         "        txn = Txn((), ",
         f"{TESTS}/test_keys.py",
