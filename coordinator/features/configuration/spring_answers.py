@@ -85,7 +85,7 @@ class Asked:
 
     @property
     def requests(self) -> list[Request]:
-        """One request for each label. The last label has the highest precedence, and comes first. Raises RequestError."""
+        """One request for each label. The last label comes first, because it takes precedence. Raises RequestError."""
         applications = _checked("name", self.name).replace("(_)", "/").split(",")
         profiles = profiles_in(_checked("profile", self.profiles))
         labels = _checked("label", self.label or DEFAULT_LABEL).replace("(_)", "/").split(",")

@@ -171,7 +171,10 @@ class Sender:
         raise NotDelivered(one_line(failure), dropped=self._reached)
 
     async def _post(self, address: Address, id: str, body: bytes) -> int:
-        """Posts to one address, and returns the 2xx status. Raises NotDelivered, or OSError if there was no connection."""
+        """Posts to one address, and returns the 2xx status.
+
+        Raises NotDelivered, or OSError if there was no connection.
+        """
         target, now = self._target, int(self._now_s())
         try:
             async with self._open().post(
