@@ -65,7 +65,7 @@ MUTATIONS = [
     ),
     Mutation(
         "undo-names-only-readable-keys",
-        "coordinator/gateways/subtrees/revisions.py",
+        "coordinator/subtrees/revisions.py",
         "            page.partial = True\n            continue\n",
         "            page.partial = True\n",
         "tests/unit/subtrees/test_undo.py",

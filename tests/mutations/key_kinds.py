@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-GUARDS = "coordinator/gateways/subtrees/guards.py"
-WRITING = "coordinator/gateways/subtrees/writing.py"
+GUARDS = "coordinator/subtrees/guards.py"
+WRITING = "coordinator/subtrees/writing.py"
 KINDS = "tests/unit/subtrees/test_kinds.py"
 
 MUTATIONS = [

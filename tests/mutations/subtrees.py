@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.mutations.mutation import Mutation
 
 CLI = "client/coordctl/subtrees"
-READING = "coordinator/gateways/subtrees/reading.py"
-WRITING = "coordinator/gateways/subtrees/writing.py"
+READING = "coordinator/subtrees/reading.py"
+WRITING = "coordinator/subtrees/writing.py"
 COMMANDS = "tests/unit/subtrees/test_commands.py"
 DETAILS = "tests/unit/subtrees/test_details.py"
 

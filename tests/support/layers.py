@@ -165,13 +165,13 @@ PACKAGES = {
         f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",
     ),
-    "gateways.subtrees": allow(
+    "subtrees": allow(
         f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings "
         f"gateways.consul.account_texts state.consul.sessions {GATEWAY}",
         "msgspec coordinator_common.printing coordinator_common.subtrees coordinator_client.pb",
     ),
     "gateways.rest": allow(
-        "gateways.subtrees metrics.measures net.http net.naming access audit gateways.consul.services.records "
+        "subtrees metrics.measures net.http net.naming access audit gateways.consul.services.records "
         f"state.consul.sessions {GATEWAY}",
         "aiohttp msgspec coordinator_common.held_purposes coordinator_client.errors "
         "coordinator_common.subtrees "

@@ -31,10 +31,10 @@ from coordinator.gateways.rest.locks import LockReader
 from coordinator.gateways.rest.machines import MachineApi
 from coordinator.gateways.rest.overview import Tables
 from coordinator.gateways.rest.search import Search
-from coordinator.gateways.subtrees.store import Store
 from coordinator.http_framework.json_api import JsonApi
 from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
+from coordinator.subtrees.store import Store
 
 ENDPOINTS = (
     *accounts.ENDPOINTS,

@@ -12,9 +12,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid, outdated, permission_denied, too_large
-from coordinator.gateways.subtrees.reading import Reader
-from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
@@ -41,6 +38,9 @@ from coordinator.state.commands import (
 from coordinator.state.model import Access, KeyValue, signed_id
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
+from coordinator.subtrees.reading import Reader
+from coordinator.subtrees.store import Store
+from coordinator.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.subtrees.formats import ExportReader, ExportWriter

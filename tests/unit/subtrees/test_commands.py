@@ -36,7 +36,7 @@ def between_reads(monkeypatch, act):
             asyncio.run_coroutine_threadsafe(act(), loop).result(30)
         return ask(self, method, request)
 
-    monkeypatch.setattr("coordinator.gateways.subtrees.reading.PAGE_ITEMS", 1)
+    monkeypatch.setattr("coordinator.subtrees.reading.PAGE_ITEMS", 1)
     monkeypatch.setattr(Cluster, "ask", asking)
 
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.gateways.subtrees.reading import Reader
-from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import Change, Mode, Outcome, Plan
 from coordinator.http_framework import many_keys
 from coordinator.state import commands as c
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.model import SYSTEM
 from coordinator.state.znodes.acls import OPEN
+from coordinator.subtrees.reading import Reader
+from coordinator.subtrees.store import Store
+from coordinator.subtrees.writing import Change, Mode, Outcome, Plan
 from coordinator_common.subtrees.items import AclEntry, Details, Item, ZnodeDetails
 from coordinator_common.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
 from tests.unit.subtrees.conftest import ANNS, BOBS

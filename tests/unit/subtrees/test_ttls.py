@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.gateways.subtrees.writing import Plan
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM
+from coordinator.subtrees.writing import Plan
 from coordinator_common.key_ttl import MARK
 from tests.support.waiting import until
 

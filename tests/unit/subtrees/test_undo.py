@@ -6,9 +6,9 @@ import shlex
 import pytest
 
 from coordctl.subtrees import mover, undo
-from coordinator.gateways.subtrees import revisions
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
+from coordinator.subtrees import revisions
 from coordinator_client._sync import keys
 from tests.unit.subtrees.conftest import ANNS, BOBS
 from tests.unit.subtrees.test_commands import before_writes

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from coordinator.gateways.subtrees.writing import Plan
 from coordinator.http_framework import many_keys
+from coordinator.subtrees.writing import Plan
 from tests.unit.access.teams import sharing
 
 pytestmark = pytest.mark.ci

@@ -8,7 +8,6 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from coordinator.access.user_node import UserNode
-from coordinator.gateways.subtrees.store import Store
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import CONTAINER, Acl, KeyValue, signed_id
@@ -17,6 +16,7 @@ from coordinator.state.view import bounds, with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import DEPTH_MAX
 from coordinator.state.znodes.tree import znode_of
+from coordinator.subtrees.store import Store
 from coordinator_common.subtrees.items import (
     HIDDEN,
     NO_DETAILS,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import cache, partial
 
 from coordinator.access.user_node import UserNode
-from coordinator.gateways.subtrees.store import Store
 from coordinator.node.serving.failures import error_of
 from coordinator.state.accounts import Need
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, Event
 from coordinator.state.results import Failure
+from coordinator.subtrees.store import Store
 from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subtree_pb2 as pb
 

@@ -16,10 +16,6 @@ from msgspec.structs import replace
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.account_texts import TEXTS, is_missing
-from coordinator.gateways.subtrees import guards, reopening
-from coordinator.gateways.subtrees.guards import Refused
-from coordinator.gateways.subtrees.reading import UNREADABLE_ACL, Reader
-from coordinator.gateways.subtrees.store import Store
 from coordinator.http_framework import many_keys
 from coordinator.state.commands import (
     Compare,
@@ -50,6 +46,10 @@ from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import BUILT_IN
 from coordinator.state.znodes.tree import ZnodeWithData
+from coordinator.subtrees import guards, reopening
+from coordinator.subtrees.guards import Refused
+from coordinator.subtrees.reading import UNREADABLE_ACL, Reader
+from coordinator.subtrees.store import Store
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.printing import spell_key
 from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails

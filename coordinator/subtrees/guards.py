@@ -11,10 +11,10 @@ import msgspec
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import parse_object
 from coordinator.gateways.consul.account_texts import is_missing
-from coordinator.gateways.subtrees.store import Store
 from coordinator.state.commands import Put
 from coordinator.state.consul.sessions import session_of
 from coordinator.state.model import SYSTEM, KeyValue, session_id
+from coordinator.subtrees.store import Store
 from coordinator_common.subtrees.items import UNKNOWN_AUTHOR, Item
 from coordinator_common.subtrees.kinds import TABLE, WEBHOOKS, Kind, kind_of
 

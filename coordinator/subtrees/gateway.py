@@ -8,10 +8,6 @@ from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status, invalid, too_large
-from coordinator.gateways.subtrees.reading import Reader
-from coordinator.gateways.subtrees.revisions import list_changes
-from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import Change, Mode, Plan
 from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.serving.requests import check_key, check_key_size
@@ -20,6 +16,10 @@ from coordinator.state.commands import Range
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
+from coordinator.subtrees.reading import Reader
+from coordinator.subtrees.revisions import list_changes
+from coordinator.subtrees.store import Store
+from coordinator.subtrees.writing import Change, Mode, Plan
 from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.subtrees.messages import item_of, message_of

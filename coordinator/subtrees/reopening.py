@@ -10,12 +10,12 @@ import asyncio
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.subtrees.store import Store
 from coordinator.http_framework import many_keys
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import SessionOpen, Txn, puts_in
 from coordinator.state.model import DELETED, SYSTEM_PREFIX
 from coordinator.state.results import Code, Failure
+from coordinator.subtrees.store import Store
 
 CONCURRENT_OPENS_MAX = 50
 
