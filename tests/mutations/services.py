@@ -7,7 +7,7 @@ from tests.mutations.mutation import Mutation
 
 def of_services(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
     """A mutation of `coordinator/catalog/` or `coordinator/gateways/dns/`, and the unit tests that must detect it."""
-    package = module.rpartition("/")[0]
+    package = "catalog" if module.startswith("catalog/") else module.rpartition("/")[0]
     files = " ".join(f"tests/unit/{package}/test_{test}.py" for test in tests)
     return Mutation(name, f"coordinator/{module}.py", old, new, files)
 
