@@ -219,6 +219,7 @@ class Storage:
             self.history = recovery.member_sets((found or self._identity).member_set)
             self._accept_damage()
             recovery.repair()
+            recovery.forget_failed_removals(self.history.newest.voters)
         except OSError as error:
             self._folder.release()
             raise unusable(settings.data_dir, error) from error

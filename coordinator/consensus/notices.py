@@ -1,8 +1,8 @@
-"""Notices: the messages by which members detect diverged logs and duplicate processes (`engine.history_check`).
+"""Notices: the messages by which members detect diverged logs, duplicate processes and forgotten votes.
 
 Members of earlier releases must be able to ignore notices, but they close the connection when they receive an unknown
 message. So a notice travels in a `Payload`, disguised as an extra field of a `node.messages.KeepAliveReply` that
-answers no request.
+answers no request. Releases that know a notice ignore further fields at its end.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Sent on each new connection. `process` is a random number that the sender's process picks when it starts."""
 
     process: Count
+    confirms_votes: bool = False
+    """Whether the sender answers a `VoteCheck`, which earlier releases don't."""
 
 
 class LogCheck(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -30,6 +32,8 @@ class LogCheck(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The fingerprints of some of the follower's committed entries, beginning with its last committed entry."""
     catching_up: bool
     """Whether the follower knows that it has lost the newest part of its log on disk, and has not caught up yet."""
+    abstains: bool = False
+    """Whether the follower counts toward no quorum after that loss. It sends another check when this changes."""
 
 
 class LogDiffers(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -44,7 +48,21 @@ class Forked(msgspec.Struct, frozen=True, array_like=True, tag=4):
     commit_index: Count
 
 
-Notice = Greeting | LogCheck | LogDiffers | Forked
+class VoteCheck(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """A candidate that has the votes of a majority asks a voter to confirm its vote in `term`."""
+
+    term: Count
+    round: Count
+
+
+class VoteConfirmed(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """The reply to a `VoteCheck` if the voter is still in that term and remembers its vote."""
+
+    term: Count
+    round: Count
+
+
+Notice = Greeting | LogCheck | LogDiffers | Forked | VoteCheck | VoteConfirmed
 
 _PREFIX: Final = b"\x94\xa1a\xff\xc0"
 _decoder: msgspec.msgpack.Decoder[Notice] = msgspec.msgpack.Decoder(Notice)

@@ -23,6 +23,8 @@ FORKED = "journal.forked"
 """
 _VOTER_PREFIX = "journal.voter-"
 """An empty file with this prefix and a member's id records one of `Recovery.unmet_voters`."""
+_REMOVED_PREFIX = "journal.removed-"
+"""An empty file with this prefix and a member's id records one of `Recovery.removed_partners`."""
 DAMAGED_PREFIX = "damaged-"
 """The prefix that is added to the name of a damaged snapshot, so that the file is kept but no longer used."""
 
@@ -31,6 +33,11 @@ def check_not_forked(disk: Disk) -> None:
     """Raises HistoryForked if the folder's member has stopped with that error before. May also raise OSError."""
     if FORKED in disk.names():
         raise HistoryForked(disk.read(FORKED, 0, 1_000).decode(errors="replace").strip())
+
+
+def _ids_in_names(disk: Disk, prefix: str) -> set[int]:
+    ids = (name.partition(prefix)[2] for name in disk.names())
+    return {int(id) for id in ids if id.isdecimal()}
 
 
 class Recovery:
@@ -66,9 +73,10 @@ class Recovery:
             raise DamageError(f"{IDENTITY} is missing", IDENTITY)
         self.journal.end_file = self._end_file
         self.journal.log_checksums.load(disk, folder_id)
-        ids = (name.partition(_VOTER_PREFIX)[2] for name in disk.names())
-        self.unmet_voters = {int(id) for id in ids if id.isdecimal()}
+        self.unmet_voters = _ids_in_names(disk, _VOTER_PREFIX)
         """The members that became voters in this member's log before it was ever connected to them."""
+        self.removed_partners = _ids_in_names(disk, _REMOVED_PREFIX)
+        """The members whose removal made this member the only voter in its log."""
         self.lost = self._lost_file.read()
         """Where the journal ended before its newest frames were lost.
 
@@ -160,6 +168,21 @@ class Recovery:
     def store_unmet_voter(self, member: int) -> None:
         """Makes `unmet_voters` contain `member` after a restart, whatever the journal loses. Raises OSError."""
         replace_file(self._disk, f"{_VOTER_PREFIX}{member}", b"")
+
+    def store_removed_partner(self, member: int) -> None:
+        """Makes `removed_partners` contain `member` after a restart, whatever the journal loses. Raises OSError."""
+        replace_file(self._disk, f"{_REMOVED_PREFIX}{member}", b"")
+
+    def forget_failed_removals(self, voters: frozenset[int]) -> None:
+        """Takes the log's newest `voters` out of `removed_partners`, if the log is intact. Raises OSError.
+
+        Their removal was interrupted by a crash before it reached the journal, so it was never committed.
+        """
+        if self.lost is None:
+            for member in sorted(self.removed_partners & voters):
+                self.removed_partners.remove(member)
+                self._disk.remove(f"{_REMOVED_PREFIX}{member}")
+                self._disk.sync_folder()
 
     def forget_loss(self) -> None:
         """Removes the file in which `repair` has stored `lost`. Raises OSError."""

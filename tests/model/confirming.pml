@@ -49,14 +49,24 @@ inline keep_alive(l, m) {
 }
 
 /* Leader l starts a probe. If m is l, the probe serves the calls of clients of any member, and is only followed if l
- * has been replaced. Otherwise it serves the read by which m catches up, and m has told l of its loss before.
- * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare */
+ * has been replaced. Otherwise it serves the read by which m catches up, and m has told l of its loss before. That
+ * read needs no answers if l belongs to every majority.
+ * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare,
+ * Membership.is_irreplaceable */
+#define IRREPLACEABLE(l)  ((HAS(voters[l], l) && SIZE(voters[l]) <= 2 || WITHOUT(one_of_two_voters)) && \
+                           (NO_CHANGE_UNDER_WAY(l) || WITHOUT(voters_settled)))
 inline start_probe(l, m) {
     role[l] == LEADER && commit[term[l]] && !probe[m].index &&
     (m == l -> !named_term && term[l] < highest_elected : loss[m] == INEXACT) ->
     probe[m].in_term = term[l]; probe[m].index = commit[term[l]]; probe[m].stale = !SUBSET(committed, commit[term[l]]);
     if :: m != l && !WITHOUT(match_forgotten) -> acked[m] = acked[m] & ~OF_TERM(term[l]) :: else fi;
-    gather_answers(m);
+    if
+    :: m != l && IRREPLACEABLE(l) ->
+        check(reads_are_current, !probe[m].stale);
+        probe[m].in_term = 0;
+        reached_if(MEMBERS_OF(written[term[l]]) != voters[l], "one of two voters needs no probe despite a learner")
+    :: else -> gather_answers(m)
+    fi;
     reached("start_probe")
 }
 

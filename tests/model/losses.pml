@@ -2,8 +2,8 @@
 
 /* The log goes back to any prefix of a log that m once had. An exact record restores the term and the vote. An inexact
  * record is taken at its worst: it reveals the loss, but has nothing beyond the remaining log. The commit index is
- * recorded late, so it is lost too, except in a search with SOLE_VOTER.
- * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read */
+ * recorded late, so it is lost too.
+ * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
 inline lose_tail(m, t, kind) {
     d_step {
         MAY_LOSE(m) && (RECORDS & kind) && t <= term[m] ->
@@ -16,7 +16,6 @@ inline lose_tail(m, t, kind) {
             lost_position[m] = stored[m]
         :: else
         fi;
-        lost_commit[m] = lost_commit[m] | SOLE_VOTER * (stored[m] & committed);
         reached_if(written[t] & truncated[m], "a loss brings truncated entries back");
         stored[m] = written[t] & (stored[m] | truncated[m])
     }
@@ -34,9 +33,9 @@ inline lose_tail(m, t, kind) {
         if :: kind == INEXACT || WITHOUT(vote_restored) -> voted[m] = false :: else fi;
         for (i : 0 .. MEMBERS - 1) {
             truncated[i] = (MAY_LOSE(i) -> truncated[i] & ~stored[i] : 0);
-            /* With more than three members, safety rests on an assumption about time: no request for a vote is still in
-             * flight after another voter has granted that vote and then restarted its machine. */
-            expired[i] = expired[i] || MEMBERS > 3 && kind == INEXACT && HAS(votes[i], m) && !WITHOUT(timely_requests)
+            /* A candidate that still lacks a majority will ask for confirmation, and accept none from a new process.
+             * With an exact record the vote stays, as the new process could repeat a vote that got lost. */
+            votes[i] = votes[i] & ~(kind == INEXACT && !WITHOUT(votes_confirmed) -> ONLY(m) : 0)
         }
         printf("lose_tail(%d): log %x, term %d, loss %d\n", m, stored[m], term[m], loss[m]);
         reached("lose_tail")
@@ -45,13 +44,13 @@ inline lose_tail(m, t, kind) {
 
 /* Sets `paired` to whether m takes c for the only other member. The commit index that m knows may be anywhere in the
  * committed part of its log, so each such prefix is tried.
- * Code: partner_of */
+ * Code: _partner, partner_of */
 #define JUST_GROUP(log)  (VOTERS_OF(log) == group && (MEMBERS_OF(log) == group || WITHOUT(no_learner)))
 inline judge_partner(m, c) {
     group = ONLY(m) | ONLY(c);
     paired = WITHOUT(only_two);
     if
-    :: JUST_GROUP(stored[m]) || WITHOUT(two_in_newest_set) ->
+    :: (JUST_GROUP(stored[m]) || WITHOUT(two_in_newest_set)) && !HAS(removed[m], c) ->
         for (j : 0 .. 4 * TERMS) {
             known = (WITHOUT(two_in_committed_set) -> stored[m] : stored[m] & committed & (ONLY(j) - 1));
             paired = paired ||
@@ -73,7 +72,7 @@ inline judge_candidate(m, c) {
         reached_if(allowed && stored[m] < lost_position[m], "a member votes by its exact record")
     :: else ->
         judge_partner(m, c);
-        allowed = paired && (LENGTH(stored[c]) >= LENGTH(lost_commit[m]) || WITHOUT(commit_reached));
+        allowed = paired;
         reached_if(allowed && stored[c] < stored[m], "a member votes for a partner whose log is behind its own");
         reached_if(allowed && VOTERS == 3, "a member votes for its partner after the third member was removed")
     fi
@@ -92,7 +91,7 @@ inline catch_up(m) {
     loss[m] != INTACT && (stored[m] >= lost_position[m] || WITHOUT(caught_up_to_record)) &&
     (loss[m] == EXACT || HAS_READ(m) || WITHOUT(caught_up_by_read)) ->
     reached_if(loss[m] == INEXACT && partner[m], "a member catches up by a read from its partner");
-    reached_if(loss[m] == INEXACT && !partner[m], "a member catches up by a read that the others confirm");
-    loss[m] = INTACT; lost_position[m] = 0; lost_commit[m] = 0; partner[m] = 0; clear_probe(m);
+    reached_if(loss[m] == INEXACT && !partner[m], "a member catches up by a read that it does not confirm");
+    loss[m] = INTACT; lost_position[m] = 0; partner[m] = 0; clear_probe(m); record_removals(m, 0);
     reached("catch_up")
 }

@@ -7,6 +7,13 @@ inline meet(m, others) {
     met[m] = met[m] | (LOSSES > 0 && HAS(LOSERS, m) -> (others) & ~FIRST_VOTERS : 0)
 }
 
+/* The log of m has changed, and had the voters `previous`. Stale files go at once, as m may restart at any time.
+ * Code: CatchingUp.record_voters, Recovery.forget_failed_removals */
+inline record_removals(m, previous) {
+    removed[m] = removed[m] | (VOTERS_OF(stored[m]) == ONLY(m) && !WITHOUT(removal_recorded) -> previous : 0);
+    removed[m] = removed[m] & ~(loss[m] == INTACT -> VOTERS_OF(stored[m]) : ONLY(m))
+}
+
 inline clear_probe(m) {
     probe[m].in_term = 0; probe[m].answers = 0; probe[m].index = 0; probe[m].stale = false
 }
@@ -25,7 +32,7 @@ inline step_down(m) {
         }
     :: else
     fi;
-    role[m] = FOLLOWER; voters[m] = 0; votes[m] = 0; expired[m] = false
+    role[m] = FOLLOWER; voters[m] = 0; votes[m] = 0
 }
 
 /* Code: Dispatcher._note_term, Core.follow_term */
@@ -41,12 +48,11 @@ inline check_commits() {
 }
 
 /* Candidate c wins as soon as enough votes are sent: a late win looks like a leader that does nothing for a while.
- * SyncObj always counts the candidate itself, which the dispatcher corrects by withholding one vote.
- * Code: Dispatcher._handle_vote, SyncObj.__onMessageReceived, SyncObj.__onBecomeLeader */
-#define WITHHELD(c)  (!HAS(voters[c], c) && SIZE(voters[c]) % 2 == 0)
+ * The code also waits for the voters' confirmations. In the worst case these are sent at once, so they are no step.
+ * Code: VoteCount.handle_vote, VoteCount._confirm, Core.is_quorum, SyncObj.__onBecomeLeader */
 inline count_votes(c) {
     if
-    :: 2 * (1 + SIZE(votes[c]) - WITHHELD(c)) > SIZE(voters[c] & ~ONLY(c)) + 1 ->
+    :: MAJORITY(votes[c] | ONLY(c), voters[c]) ->
         check(one_leader_per_term, !written[term[c]]);
         if :: !written[term[c]] -> lead(c) :: else fi
     :: else
@@ -55,7 +61,7 @@ inline count_votes(c) {
 
 inline lead(c) {
     meet(c, votes[c]);
-    role[c] = LEADER; votes[c] = 0; expired[c] = false;
+    role[c] = LEADER; votes[c] = 0;
     leader[term[c]] = c; written[term[c]] = stored[c] | NO_OP(term[c]);
     highest_elected = (term[c] > highest_elected -> term[c] : highest_elected);
     check_commits();
@@ -70,11 +76,13 @@ inline settle() {
 
 /* Member m steps down or restarts if it leads, hears of term t - 1 if it must, and campaigns for term t. It may do so
  * at any time, which covers both a timeout and a transfer of leadership. A removed voter may campaign, as it may not
- * know that its removal is committed. By symmetry, member 0 campaigns first.
+ * know that its removal is committed. It does know that once it has a later change of the members, which arrives and is
+ * synced together with such a commit index. By symmetry, member 0 campaigns first.
  * Code: SyncObj._onTick, Elections.may_campaign, Elections.handle_timeout_now, Replica._apply_member_set */
+#define KNOWS_REMOVAL(m)  (stored[m] & removes[m] && (stored[m] & changes) > 2 * (stored[m] & removes[m]))
 inline campaign(m, t) {
     term[m] < t && t <= highest_term + 1 && (highest_term == 0 -> m == 0 : HAS(CANDIDATES, m)) &&
-    HAS(EVER_VOTERS(stored[m]), m) && (loss[m] == INTACT || WITHOUT(no_campaign)) ->
+    HAS(EVER_VOTERS(stored[m]), m) && !KNOWS_REMOVAL(m) && (loss[m] == INTACT || WITHOUT(no_campaign)) ->
     note_term(m, t);
     voted[m] = true; role[m] = CANDIDATE; voters[m] = VOTERS_OF(stored[m]);
     highest_term = (t > highest_term -> t : highest_term);
@@ -85,7 +93,7 @@ inline campaign(m, t) {
 /* Member m handles the request of candidate c. As in a transfer, it does so even if it has a working leader.
  * Code: Dispatcher._handle_vote_request, SyncObj.__onMessageReceived */
 inline vote(m, c) {
-    role[c] == CANDIDATE && !expired[c] && HAS(voters[c], m) &&
+    role[c] == CANDIDATE && HAS(voters[c], m) &&
     (term[m] < term[c] || term[m] == term[c] && !voted[m]) ->
     judge_candidate(m, c);
     if
@@ -112,8 +120,9 @@ inline propose(l) {
     reached("propose")
 }
 
+#define NO_CHANGE_UNDER_WAY(l)  (commit[term[l]] && SUBSET(written[term[l]] & changes, commit[term[l]]))
 #define MAY_CHANGE(l, m)  (role[l] == LEADER && l != m && HAS(CHANGED, m) && LENGTH(changes) < CHANGES && \
-                           commit[term[l]] && SUBSET(written[term[l]] & changes, commit[term[l]]))
+                           NO_CHANGE_UNDER_WAY(l))
 inline append_change(l, entries) {
     append(l);
     entries = entries | entry; changes = changes | entry; voters[l] = VOTERS_OF(written[term[l]])
@@ -157,7 +166,9 @@ inline store(m, t) {
         reached_if(stored[m] & ~written[t] & changes, "a change of the members is undone");
         reached_if(!LEADS(t), "an entry arrives after its leader has stepped down");
         truncated[m] = (MAY_LOSE(m) -> (truncated[m] | stored[m]) & ~THROUGH(written[t], entry) : 0);
+        group = VOTERS_OF(stored[m]);
         stored[m] = THROUGH(written[t], entry);
+        record_removals(m, group);
         meet(m, (WITHOUT(voters_recorded) -> 0 : VOTERS_OF(stored[m])))
     :: else
     fi;
@@ -168,9 +179,10 @@ inline store(m, t) {
 }
 
 /* Leader l commits the next entry of its own term. It has certainly met the members whose replies it needs for that.
- * Code: Replication.handle_ack, Replication.quorum_index, SyncObj._onTick */
+ * Code: Replication.handle_ack, Replication.quorum_index, Replica.quorum_index, SyncObj._onTick */
 inline advance_commit(l) {
-    role[l] == LEADER && commit[term[l]] != written[term[l]] ->
+    role[l] == LEADER && commit[term[l]] != written[term[l]] &&
+    (voters[l] != ONLY(l) || SUBSET(written[term[l]] & changes, stored[l]) || WITHOUT(removal_synced)) ->
     entry = LOWEST(OF_TERM(term[l]) & ~commit[term[l]]);
     group = 0;
     for (i : 0 .. MEMBERS - 1) { group = group | (acked[i] & entry -> ONLY(i) : 0) }

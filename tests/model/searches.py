@@ -33,7 +33,7 @@ class Bounds(NamedTuple):
     restarts: bool = False
     """Whether a restart without a loss is a step of its own."""
     sole_voter: bool = False
-    """Whether the voters may shrink to one. The record of the journal's end then has the commit index."""
+    """Whether the voters may shrink to one."""
 
     def describe(self) -> str:
         """Returns the bounds that differ from the defaults, in the words of the design page."""
@@ -74,7 +74,10 @@ SEARCHES = {
     ),
     "shrinking to two": Bounds(3, terms=3, changes=1, losses=1, settled=True, changed=(2,)),
     "shrinking to one": Bounds(
-        2, terms=2, writes=1, changes=1, losses=1, records=EXACT, sole_voter=True
+        2, terms=3, writes=1, changes=1, losses=1, settled=True, sole_voter=True
+    ),
+    "from three to one": Bounds(
+        3, terms=2, changes=2, losses=1, settled=True, changed=(1, 2), losers=(0,), sole_voter=True
     ),
     "five voters": Bounds(
         5, terms=2, writes=1, losses=1, records=INEXACT, settled=True, losers=(1,), candidates=(2,)
@@ -108,12 +111,15 @@ REMOVALS: dict[str, tuple[str, str | None]] = {
     "no_learner": ("growing pair", None),
     "no_third_met": ("growing pair", COMMITS),
     "voters_recorded": ("growing pair", COMMITS),
-    "commit_reached": ("shrinking to one", COMMITS),
+    "removal_recorded": ("shrinking to one", COMMITS),
+    "removal_synced": ("shrinking to one", COMMITS),
     "caught_up_to_record": ("loss", COMMITS),
     "caught_up_by_read": ("loss", COMMITS),
     "no_probe_answer": ("loss", READS),
     "no_acknowledgement": ("loss", COMMITS),
     "match_forgotten": ("five voters", COMMITS),
-    "timely_requests": ("five voters", COMMITS),
+    "one_of_two_voters": ("loss", READS),
+    "voters_settled": ("shrinking to two", READS),
+    "votes_confirmed": ("five voters", COMMITS),
 }
 """For each condition, a search and the property that fails in it without the condition, or None if none fails."""

@@ -23,12 +23,12 @@ byte term[MEMBERS];
 bool voted[MEMBERS];
 short stored[MEMBERS];        /* This is the synced log. */
 byte met[MEMBERS];            /* Files outside the journal name these members. Initial voters are not tracked. */
+byte removed[MEMBERS];        /* Other such files name the members whose removal left this one as the only voter. */
 byte loss[MEMBERS];           /* This is the kind of record in journal.lost. */
 #define INTACT   0
 #define EXACT    1
 #define INEXACT  2
 short lost_position[MEMBERS];
-short lost_commit[MEMBERS];
 short truncated[MEMBERS];     /* These entries return if the journal loses the frames that truncated them. */
 
 /* Each member has this in memory. */
@@ -45,9 +45,8 @@ short written[TERMS + 1];     /* This is the leader's log, synced or not. It is 
 short commit[TERMS + 1];      /* This is empty until the no-op is committed. */
 
 /* These replies were sent. They are cleared once their receiver would ignore them. */
-byte votes[MEMBERS];          /* These members have voted for the candidate. */
+byte votes[MEMBERS];          /* These members have voted for the candidate, and can still confirm that. */
 short acked[MEMBERS];         /* The member has acknowledged these entries to the leaders that created them. */
-bool expired[MEMBERS];        /* None of the candidate's requests for votes is in flight any more. */
 
 /* A probe is stored under the member that waits for it, which is its leader or a member that is catching up. After
  * a successful probe, only `index` remains. */

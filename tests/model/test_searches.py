@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.model.searches import INEXACT, LEADER, REMOVALS, SEARCHES
+from tests.model.searches import REMOVALS, SEARCHES
 from tests.model.spin import SOURCE, IncompleteSearch, search
 from tests.model.test_references import design_table
 
@@ -45,11 +45,6 @@ def test_removing_a_condition_has_the_documented_effect(condition: str, tmp_path
     print(outcome.counterexample)
     assert outcome.violated == expected
     assert bool(outcome.counterexample) == bool(expected)
-
-
-def test_a_sole_voter_that_forgets_the_removal_of_its_partner_is_not_protected(tmp_path) -> None:
-    bounds = SEARCHES["shrinking to one"]._replace(records=INEXACT)
-    assert search(tmp_path, bounds, only=LEADER).violated == LEADER
 
 
 @pytest.mark.parametrize(

@@ -131,15 +131,15 @@ MEMBERS = [
     of_consensus(
         "one-change-at-a-time",
         "engine/membership",
-        "if not core.noop_committed or self._history.newest_index > core.commit_index:",
-        "if not core.noop_committed:",
+        " and self._history.newest_index <= self._core.commit_index",
+        "",
         "membership",
     ),
     of_consensus(
         "changes-wait-for-the-term",
         "engine/membership",
-        "if not core.noop_committed or self._history.newest_index > core.commit_index:",
-        "if self._history.newest_index > core.commit_index:",
+        "self._core.noop_committed and ",
+        "",
         "membership",
     ),
     of_consensus(

@@ -1,4 +1,4 @@
-"""Counterexamples from tests/model. A member forgets a term, an acknowledgement or a voter with its journal's end."""
+"""Counterexamples from tests/model. A member forgets a vote, an acknowledgement or a change of the members."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from coordinator.consensus.codec import Append, Message
-from coordinator.consensus.interface import Promote, Role
+from coordinator.consensus.codec import Append, Message, RequestVote, TimeoutNow
+from coordinator.consensus.interface import Promote, Remove, Role
 from coordinator.consensus.journal_end import END
+from coordinator.errors import RequestError
 from tests.simulation.hosts import Host
 from tests.simulation.test_deposed_leaders import add_learner
 from tests.simulation.test_lost_history import catching_up, cut_at, read, write
@@ -25,6 +26,11 @@ def lose_tail(world: World, host: Host, record: bytes) -> None:
     host.disk.overwrite(END, record)
     host.disk.boots += 1
     world.hosts.boot(host)
+
+
+def remove(leader: Host, host: Host) -> asyncio.Task[None]:
+    change = Remove(host.peer.id)
+    return leader.life.spawn(leader.engine.change_members(change, force=False, timeout_s=1))
 
 
 @pytest.mark.parametrize("call", ["read", "write"])
@@ -158,3 +164,147 @@ def test_a_member_remembers_a_third_voter_to_which_it_never_connected() -> None:
         assert await read(loser, b"/paid/0")
 
     run(1, 2, work)
+
+
+def test_a_forgotten_vote_elects_nobody() -> None:
+    async def work(world: World) -> None:
+        hosts, send = world.hosts, world.network.send
+        leader = await world.start()
+        loser, candidate, late, _ = (hosts.all[number] for number in world.followers(leader))
+        await write(leader, b"early", 3)
+        await asyncio.sleep(0.3)
+        record, term = loser.disk.read(END), leader.engine.status.term
+        requests: dict[Host, RequestVote] = {}
+
+        def lossy(end, receiver: int, message: Message) -> bool:
+            """Holds back requests for votes, hides the new term, and keeps new entries from the late voter."""
+            sender, target = hosts.all[end.member], hosts.all[receiver]
+            if isinstance(message, RequestVote):
+                requests[target] = message
+                return True
+            if target is late and isinstance(message, Append) and message.entries:
+                return True
+            hidden = target is not candidate and sender.up and sender.engine.status.term > term
+            return hidden or send(end, receiver, message)
+
+        world.network.send = lossy
+        send(leader.end, candidate.peer.id, TimeoutNow(term))
+        await world.until(lambda: loser in requests)
+        send(candidate.end, loser.peer.id, requests[loser])
+        await asyncio.sleep(0.1)
+        assert loser.engine.status.term > term
+        lose_tail(world, loser, record)
+        await world.until(lambda: loser.up and not catching_up(loser))
+        await write(leader, b"paid", 1)
+
+        hosts.kill(leader, power=True)
+        world.network.send = send
+        send(candidate.end, late.peer.id, requests[late])
+        await world.gap_s(leader)
+        assert hosts.leader() is not candidate, "the new leader lacks an acknowledged write"
+        assert await read(candidate, b"/paid/0")
+
+    run(1, 5, work)
+
+
+def test_a_sole_voter_does_not_elect_the_partner_whose_removal_it_forgot() -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        loser = await world.start()
+        partner = hosts.all[world.followers(loser)[0]]
+        await write(loser, b"early", 3)
+        await asyncio.sleep(0.3)
+        record = loser.disk.read(END)
+        hosts.kill(partner, power=False)
+        await remove(loser, partner)
+        await write(loser, b"paid", 1)
+        lose_tail(world, loser, record)
+        hosts.boot(partner)
+        for _ in range(2):  # A restart must not lift the restriction.
+            await asyncio.sleep(5)
+            assert await read(partner, b"/paid/0") is None, "an acknowledged write is lost"
+            assert catching_up(loser)
+            hosts.kill(loser, power=True)
+            hosts.boot(loser)
+
+    run(1, 2, work)
+
+
+def test_a_sole_voter_commits_nothing_before_it_has_recorded_the_removal_of_its_partner() -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        loser = await world.start()
+        partner = hosts.all[world.followers(loser)[0]]
+        await write(loser, b"early", 3)
+        await asyncio.sleep(0.3)
+        record = loser.disk.read(END)
+        hosts.kill(partner, power=False)
+        writing = asyncio.ensure_future(write(loser, b"paid", 1))
+        await asyncio.sleep(0.1)
+        loser.disk.slowness = 10_000
+        remove(loser, partner)
+        await asyncio.sleep(0.01)
+        acknowledged = writing.done()
+        writing.cancel()
+        loser.disk.slowness = 1
+        lose_tail(world, loser, record)
+        await world.start()
+        assert await read(partner, b"/paid/0") is acknowledged, "an acknowledged write is lost"
+
+    run(1, 2, work)
+
+
+def test_a_removal_that_never_reached_the_disk_does_not_stop_a_pair_after_a_later_loss() -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        loser = await world.start()
+        partner = hosts.all[world.followers(loser)[0]]
+        await write(loser, b"early", 3)
+        hosts.kill(partner, power=False)
+        loser.disk.slowness = 100
+        remove(loser, partner)
+        await world.until(lambda: f"journal.removed-{partner.peer.id}" in loser.disk.names())
+        hosts.kill(loser, power=False)
+        loser.disk.slowness = 1
+        await world.start()
+        lose_tail(world, loser, loser.disk.read(END))
+        await world.start()
+        assert await read(loser, b"/early/2") and not catching_up(loser)
+
+    run(1, 2, work)
+
+
+def test_a_change_that_needs_a_member_which_counts_toward_no_quorum_is_refused() -> None:
+    async def work(world: World) -> None:
+        leader = await world.start()
+        loser, third = (world.hosts.all[number] for number in world.followers(leader))
+        await write(leader, b"early", 3)
+        await asyncio.sleep(0.3)
+        lose_tail(world, loser, loser.disk.read(END))
+        third.life.freeze()
+        await world.until(lambda: loser.up and loser.engine.status.leader == leader.peer.id)
+        await asyncio.sleep(0.05)
+        with pytest.raises(RequestError, match="only 1 of 2 voters"):
+            await remove(leader, third)
+        third.life.thaw(timers_first=False)
+        await world.until(lambda: not catching_up(loser))
+        await asyncio.sleep(0.3)
+        world.hosts.kill(third, power=False)
+        await remove(leader, third)
+
+    run(1, 3, work, election_timeout_ms_min=5_000, election_timeout_ms_max=6_000)
+
+
+def test_one_of_two_voters_catches_up_from_its_leader_despite_a_learner() -> None:
+    async def work(world: World) -> None:
+        leader = await world.start()
+        loser = world.hosts.all[world.followers(leader)[0]]
+        await add_learner(world, leader)
+        await write(leader, b"early", 3)
+        await asyncio.sleep(1)
+        lose_tail(world, loser, loser.disk.read(END))
+        await world.until(lambda: loser.up and not catching_up(loser))
+        await write(leader, b"paid", 1)
+        assert await read(loser, b"/paid/0")
+
+    run(1, 2, work, election_timeout_ms_min=5_000, election_timeout_ms_max=6_000)

@@ -36,7 +36,8 @@ def _partner(
     this: int, recovery: Recovery, history: ConfigurationHistory, met: Iterable[int]
 ) -> int | None:
     member_sets = (history.at(recovery.journal.commit_index), history.newest)
-    return partner_of(this, member_sets, {*met, *recovery.unmet_voters})
+    partner = partner_of(this, member_sets, {*met, *recovery.unmet_voters})
+    return None if partner in recovery.removed_partners else partner
 
 
 def admitted_position(
@@ -128,17 +129,22 @@ class CatchingUp:
         self._partner = self._partner or self._find_partner()
         return leader == self._partner
 
-    def record_voters(self, voters: Iterable[int]) -> None:
-        """Records new voters outside the journal, so that no loss can make the cluster look like one of two.
+    def record_voters(self, previous: set[int], voters: frozenset[int]) -> None:
+        """Records a change of the voters outside the journal, so that no loss can make them look like a pair.
 
-        Most voters are already recorded, with the ids of their data folders. Each other voter gets a file. The
-        journal's thread writes that file before it syncs the new entries, and thus before they are acknowledged.
+        `previous` has the other voters before the change. Most new voters are already recorded, with the ids of their
+        data folders. Each other one gets a file, and so does a voter whose removal leaves this member as the only one.
+        The journal's thread writes these files before it syncs the new entries, and thus before they are acknowledged.
         """
-        recovery = self._recovery
+        recovery, write_file = self._recovery, self._durability.write_file
         known = {self._this, *self._storage.folder_ids.members, *recovery.unmet_voters}
-        for voter in sorted(set(voters) - known):
+        for voter in sorted(voters - previous - known):
             recovery.unmet_voters.add(voter)
-            self._durability.write_file(partial(recovery.store_unmet_voter, voter), lambda: None)
+            write_file(partial(recovery.store_unmet_voter, voter), lambda: None)
+        if voters == {self._this}:
+            for voter in sorted(previous):
+                recovery.removed_partners.add(voter)
+                write_file(partial(recovery.store_removed_partner, voter), lambda: None)
 
     def _find_partner(self) -> int | None:
         storage = self._storage

@@ -44,6 +44,7 @@ from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.engine.resignation import Resignation
 from coordinator.consensus.engine.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from coordinator.consensus.engine.staleness import Staleness
+from coordinator.consensus.engine.vote_count import VoteCount
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import KINDS, MEMBERS, NO_OP, Journal
 from coordinator.consensus.member_set import read_members
@@ -78,8 +79,12 @@ class Dispatcher:
         inbox: _Inbox,
         send: Send,
         removed: Callable[[int], bool],
+        irreplaceable: Callable[[], bool],
     ) -> None:
-        """`removed` returns whether the removal of a member is committed."""
+        """`removed` returns whether the removal of a member is committed.
+
+        `irreplaceable` returns whether this member leads, and no other one can be elected without its vote.
+        """
         self._core = core
         self._journal = journal
         self._durability = durability
@@ -96,8 +101,8 @@ class Dispatcher:
         self._inbox = inbox
         self._send = send
         self._removed = removed
-        self._voters: set[int] = set()
-        self._voters_term = 0
+        self._irreplaceable = irreplaceable
+        self._vote_count = VoteCount(core, send)
 
     def receive(self, member: int, message: Message) -> None:
         """Handles a message. If this method raises an exception, the caller must stop this member.
@@ -117,13 +122,15 @@ class Dispatcher:
                     self._inbox.message_received(member, message.content)
                 else:
                     self._history_check.receive(member, notice)
+                    self._vote_count.receive(member, notice)
             case TimeoutNow() if self._catching_up.active:
                 pass
             case RequestVote():
                 if (request := self._catching_up.admit(member, message)) is not None:
                     self._handle_vote_request(member, request)
             case Vote():
-                self._handle_vote(member, message)
+                self._note_term(message.term)
+                self._vote_count.handle_vote(member, message.term)
             case PreVote():
                 self._handle_pre_vote(member, message)
             case PreVoteGrant():
@@ -151,6 +158,9 @@ class Dispatcher:
                     if self._core.is_voter(member):
                         self._reads.handle_probe_ack(member, message.round)
             case ConfirmingReadRequest() if self._reads.is_confirmed_by(member, message.term):
+                self._send(member, ReadReply(message.round, self._core.commit_index))
+            case ReadRequest() if self._history_check.abstains(member) and self._irreplaceable():
+                # The sender needs this read to catch up, and would not answer a probe until then.
                 self._send(member, ReadReply(message.round, self._core.commit_index))
             case ReadRequest():
                 self._reads.handle_request(member, message.round)
@@ -207,21 +217,6 @@ class Dispatcher:
             return
         core.handle_vote_request(member, request)
 
-    def _handle_vote(self, member: int, vote: Vote) -> None:
-        core = self._core
-        if self._note_term(vote.term) or vote.term != core.term or core.role is not Role.CANDIDATE:
-            return
-        if not core.is_voter(member):
-            return
-        if self._voters_term != vote.term:
-            self._voters_term, self._voters = vote.term, set()
-        if member not in self._voters:
-            self._voters.add(member)
-            # `SyncObj` always counts this member's own vote. If this member is not a voter, and the number of voters is
-            # even, `SyncObj` would see a majority one vote too early. So the first vote is not passed on in that case.
-            if core.voting or len(core.others) % 2 or len(self._voters) > 1:
-                core.handle_vote(member, vote.term)
-
     # Entries.
 
     def _accept_leader(self, member: int, term: int) -> bool:
@@ -234,7 +229,9 @@ class Dispatcher:
             raise FatalError(f"member {member} and this one both lead term {term}")
         core.follow_leader(member, term)
         self._elections.note_leader()
-        self._history_check.note_leader(member)
+        self._history_check.note_leader(
+            member, abstains=not self._catching_up.may_count_for(member)
+        )
         return True
 
     def _handle_append(self, member: int, append: Append) -> None:

@@ -66,8 +66,10 @@ class HistoryCheck:
 
         A process picks a random id when it starts.
         """
-        self._checked = (0, 0)
-        """The leader to which the last `LogCheck` was sent, and its term; (0, 0) once that connection has ended."""
+        self._checked: tuple[int, int, bool] | None = None
+        """The receiver, the term and `abstains` of the last `LogCheck`, or None once its connection has ended."""
+        self._abstaining_in: dict[int, int] = {}
+        """For each follower, the term in which it has reported that it counts toward no quorum, or 0 if it counts."""
         self._acknowledged: dict[int, int] = {}
         """For each member, the highest committed index that it had acknowledged before its present connection."""
         self._incidents: dict[tuple[int, IncidentKind], tuple[str, float]] = {}
@@ -89,13 +91,13 @@ class HistoryCheck:
     def note_connection(self, member: int, connected: bool) -> None:
         """Called when a connection was made or lost, before any of its messages is handled."""
         core = self._core
-        if self._checked[0] == member:
-            self._checked = (0, 0)
+        if self._checked and self._checked[0] == member:
+            self._checked = None
         if core.leading:
             known = min(core.match_index(member), core.commit_index)
             self._acknowledged[member] = max(self._acknowledged.get(member, 0), known)
         if connected:
-            self._send(member, encode_notice(Greeting(self._process)))
+            self._send(member, encode_notice(Greeting(self._process, confirms_votes=True)))
 
     def receive(self, member: int, notice: Notice) -> None:
         """Handles a notice. Raises HistoryForked."""
@@ -111,19 +113,19 @@ class HistoryCheck:
 
     # The follower.
 
-    def note_leader(self, leader: int) -> None:
-        """Called for each message of the leader, before it is handled."""
+    def note_leader(self, leader: int, *, abstains: bool) -> None:
+        """Called for each message of the leader, before it is handled. `LogCheck` explains `abstains`."""
         core, journal = self._core, self._journal
-        if self._checked == (leader, core.term):
+        if self._checked == (leader, core.term, abstains):
             return
         last = core.commit_index
         committed = (
             *self._fingerprint(last),
             *journal.log_checksums.up_to(last)[-LOG_CHECKSUMS_SENT:],
         )
-        check = LogCheck(core.term, core.last_index, committed, self._catching_up())
+        check = LogCheck(core.term, core.last_index, committed, self._catching_up(), abstains)
         if self._send(leader, encode_notice(check)):
-            self._checked = (leader, core.term)
+            self._checked = (leader, core.term, abstains)
 
     def stop(self, leader: int, index: int) -> NoReturn:
         """Stops this member by raising HistoryForked, because the leader lacks its committed entry at `index`.
@@ -144,6 +146,10 @@ class HistoryCheck:
 
     # The leader.
 
+    def abstains(self, member: int) -> bool:
+        """Whether a follower has told this leader that it counts toward no quorum until it has caught up."""
+        return self._abstaining_in.get(member) == self._core.term
+
     def _compare(self, member: int, check: LogCheck) -> None:
         """Compares a follower's log with this leader's, and reports a forked history or a shrunken log.
 
@@ -152,6 +158,7 @@ class HistoryCheck:
         """
         if not self._core.leading or self._core.term < check.term:
             return
+        self._abstaining_in[member] = check.term if check.abstains else 0
         if check.catching_up:
             # The follower may lack entries that it has acknowledged. It only has to catch up with the entries that are
             # committed now, so its old acknowledgements must not commit further ones.

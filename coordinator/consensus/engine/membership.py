@@ -40,7 +40,10 @@ class Membership:
         transferring: Callable[[], bool],
         changed: Callable[[], None],
     ) -> None:
-        """`responsive` returns whether a member answered recently; `changed` is called after each appended change."""
+        """`responsive` returns whether a member answered recently, and would help to commit a change.
+
+        `changed` is called after each appended change.
+        """
         self._core = core
         self._history = history
         self._responsive = responsive
@@ -86,15 +89,24 @@ class Membership:
         if self._waiting is not None and not self._waiting[2].done():
             self._waiting[2].set_result(False)
 
+    def is_irreplaceable(self) -> bool:
+        """Whether this member leads, and belongs to every majority that could elect another leader."""
+        core = self._core
+        return core.leading and self._is_settled() and core.voting and len(core.others) <= 1
+
+    def _is_settled(self) -> bool:
+        """Whether this leader knows that no change of the members is under way."""
+        # Until the first entry of its term is committed, a leader may not know of a membership change from the previous
+        # term (Ongaro 2015, "bug in single-server membership changes").
+        return self._core.noop_committed and self._history.newest_index <= self._core.commit_index
+
     def _check_ready(self) -> None:
         core = self._core
         if not core.leading or self._transferring():
             raise RequestError(
                 Status.UNAVAILABLE, "NOT_LEADER", "only the leader can change the members"
             )
-        # Until the first entry of its term is committed, a leader may not know of a membership change from the previous
-        # term (Ongaro 2015, "bug in single-server membership changes").
-        if not core.noop_committed or self._history.newest_index > core.commit_index:
+        if not self._is_settled():
             raise RequestError(
                 Status.ABORTED, "CHANGE_UNDER_WAY", "another change of the members is under way"
             )

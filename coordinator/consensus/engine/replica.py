@@ -115,6 +115,7 @@ class Replica:
             application,
             transport.send,
             removed=lambda member: member in self._committed_members.removed,
+            irreplaceable=self.membership.is_irreplaceable,
         )
 
     def _make_follower_parts(self) -> None:
@@ -225,7 +226,10 @@ class Replica:
         self.membership = Membership(
             core,
             self.history,
-            responsive=lambda m: core.answered_within(m, settings.election_timeout_ms_max / 1_000),
+            responsive=lambda member: (
+                core.answered_within(member, settings.election_timeout_ms_max / 1_000)
+                and not self.history_check.abstains(member)
+            ),
             transferring=lambda: self.leadership_transfer.active,
             changed=self.scheduler.request_pass,
         )
@@ -336,7 +340,7 @@ class Replica:
 
     def log_changed(self, first_index: int) -> None:
         if self.history.log_changed(first_index):
-            self.catching_up.record_voters(self.history.newest.voters - set(self.core.others))
+            self.catching_up.record_voters(set(self.core.others), self.history.newest.voters)
             self._apply_member_set()
 
     def acknowledge(self, member: int, match: int) -> None:
@@ -361,6 +365,10 @@ class Replica:
         self.leadership_transfer.leadership_ends()
 
     def quorum_index(self) -> int:
+        if self.history.newest_index > self.journal.synced_index and not self.core.others:
+            # This member must not commit alone before `CatchingUp.record_voters` has recorded that it is the only
+            # voter. That record is on disk once the member set is.
+            return 0
         return self.replication.quorum_index()
 
     # Passes.
