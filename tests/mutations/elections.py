@@ -119,7 +119,7 @@ MUTATIONS = [
         "engine/vote_count",
         "term == self._core.term and ",
         "",
-        "dispatch",
+        "vote_count",
     ),
     of_consensus(
         "votes-are-confirmed-by-the-same-process",

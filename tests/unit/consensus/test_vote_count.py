@@ -34,6 +34,14 @@ async def test_a_single_vote_needs_no_confirmation(tmp_path: Path) -> None:
         assert stage.role() is Role.LEADER and not stage.transport.notices
 
 
+async def test_a_vote_of_an_earlier_term_does_not_change_the_count(tmp_path: Path) -> None:
+    async with Stage(tmp_path, 5) as stage:
+        term = await campaign(stage, 2)
+        stage.receive(3, Vote(term - 1))
+        stage.receive(4, Vote(term))
+        assert stage.transport.notices == [(2, VoteCheck(term, 0)), (4, VoteCheck(term, 0))]
+
+
 async def test_a_voter_of_an_earlier_release_is_not_asked(tmp_path: Path) -> None:
     async with Stage(tmp_path, 5) as stage:
         term = await campaign(stage, 2, 3, outdated=(2,))
