@@ -1,4 +1,4 @@
-"""Servers that answer with their names, and callers that find them through a cluster and report who has answered."""
+"""Servers that answer with their names, and callers that find them through a cluster and report those names."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ NOBODY = "nobody"
 CALL_TIMEOUT_S = 5
 
 Calls = Callable[[int], Awaitable[set[str]]]
-"""Returns who has answered. A balancer makes the given number of calls; other callers call each endpoint once."""
+"""A function that makes calls, and returns the names of the servers that answered.
+
+A balancer makes the given number of calls. Other callers call each endpoint once.
+"""
 
 
 async def call(channel: grpc.aio.Channel) -> str:
@@ -48,14 +51,17 @@ async def call(channel: grpc.aio.Channel) -> str:
 
 
 class Servers(AsyncExitStack):
-    """A server outlives its run. Otherwise a balancer would hide that it still has the address."""
+    """The gRPC servers at the addresses of the instances.
+
+    A server keeps running after its instance's run has ended, so a test notices if a balancer still uses the address.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self._channels: dict[int, grpc.aio.Channel] = {}
 
     async def add(self, name: str, host: str = HOST) -> int:
-        """Starts a server, and returns its port, which no other one has."""
+        """Starts a server, and returns its port, which differs from the ports of all other servers."""
 
         async def answer(request: bytes, context: Any) -> bytes:
             return StringValue(value=name).SerializeToString()
@@ -80,7 +86,10 @@ class Servers(AsyncExitStack):
 
 
 class Probes(AsyncExitStack):
-    """Targets of HTTP checks. While one has no result, its requests wait, so nodes can only remember an earlier one."""
+    """The targets of HTTP health checks.
+
+    While a target has no result, it does not answer. Any result that a node shows then must be an earlier result.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -105,7 +114,7 @@ class Probes(AsyncExitStack):
 
 
 class Follower:
-    """Follows a stream of endpoints from node to node, and keeps the newer list."""
+    """Follows a stream of endpoints across changes of the node, and keeps the newest list that it has received."""
 
     def __init__(self, service: str) -> None:
         self._service = service
@@ -142,7 +151,7 @@ def follower(
     stack: AsyncExitStack,
     service: str = SERVICE,
 ) -> lookups.Look:
-    """Starts a Follower with one of its methods."""
+    """Runs the method `follow` of a new Follower in a task. Returns a function that reads the current ports."""
     following = Follower(service)
     task = asyncio.create_task(in_turn(addresses, partial(follow, following)))
     stack.push_async_callback(cancel, task)
@@ -163,7 +172,7 @@ async def python_balancer(
 
 
 async def xds_balancer(addresses: list[str], stack: AsyncExitStack) -> Calls:
-    """It needs a process, as grpcio reads only one bootstrap file."""
+    """Starts an xDS caller in a separate process, because grpcio reads only one bootstrap file per process."""
     file = bootstrap("--endpoints", ",".join(addresses))
     process = await asyncio.create_subprocess_exec(
         *command_of("python"),
@@ -191,7 +200,7 @@ async def xds_balancer(addresses: list[str], stack: AsyncExitStack) -> Calls:
 async def lasting_callers(
     addresses: list[str], servers: Servers, stack: AsyncExitStack
 ) -> dict[str, Calls]:
-    """Starts the callers that know all nodes, and outlast their failures."""
+    """Starts the callers that know the addresses of all nodes, and so keep working when a node fails."""
     callers = {"xDS": await xds_balancer(addresses, stack)}
     for name, follow in ("SSE", Follower.over_http), ("Follow", Follower.over_grpc):
         callers[name] = servers.calling(follower(follow, addresses, stack))

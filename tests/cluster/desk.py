@@ -1,4 +1,4 @@
-"""An operator of the machines of servers.py, who follows the manual's code blocks that have the word `ssh`."""
+"""A simulated operator, who runs the manual's code blocks that are marked `ssh` on the machines of servers.py."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Writer:
         self._output = output
 
     def acknowledged(self) -> dict[str, int]:
-        """Returns the keys so far, with their revisions."""
+        """Returns the keys whose writes have been acknowledged so far, with their revisions."""
         lines = self._output.read_text().split("\n")[:-1]
         return {key: int(revision) for key, revision in map(str.split, lines)}
 
@@ -85,7 +85,7 @@ class Writer:
 
 
 class Operator:
-    """Types commands on a machine of its own."""
+    """Runs an operator's commands on a separate machine."""
 
     def __init__(self, machine: Machine, folder: Path) -> None:
         self.folder = folder
@@ -101,8 +101,8 @@ class Operator:
         }
 
     def run(self, script: str, code: int = 0) -> str:
-        """Returns the output, or the errors of a script that is expected to fail."""
-        # A busy machine may need more time than people would wait.
+        """Runs a script, which must exit with `code`. Returns its stdout, or its stderr if `code` is not 0."""
+        # Raise the timeout of coordctl, because a busy test machine may need more time than the default allows.
         patient = 'coordctl() { command coordctl --timeout 60 "$@"; }\n'
         command = [*self._machine.command, *BASH, patient + script.replace("10.0.0.", "10.77.0.")]
         done = run_to_end(command, self._variables, self.folder, WAIT_S)
@@ -122,11 +122,12 @@ class Operator:
         return {each["key"] for each in found["kvs"]}
 
     def wait_status(self, field: str, *wanted: object) -> None:
-        """Waits until a field of the status has these values, for n1 and the next members."""
+        """Waits until a field of `coordctl status` has the `wanted` values for the members n1, n2 and so on."""
 
         def shown() -> bool:
             members = json.loads(self.run("coordctl status -o json"))["members"]
-            for each in members:  # Whether a node knows its commit depends on who may read `.git`.
+            # Ignore the commit in the version, because a node knows its commit only if it may read `.git`.
+            for each in members:
                 each["version"] = (each.get("version") or "").partition("+")[0]
             return tuple(each.get(field) for each in members[: len(wanted)]) == wanted
 
@@ -143,14 +144,14 @@ class Operator:
         wait_until(all_vote, WAIT_S, lambda: self.run("coordctl member list"))
 
     def wait_certificate(self, n: int) -> None:
-        """Waits until a node shows its certificate from the operator's folder."""
+        """Waits until node `n` serves the certificate that the operator's folder has for it."""
         wanted = (self.folder / f"setup/n{n}/node-n{n}.pem").read_text()
         ask = f"python -c '{SERVED_CERTIFICATE}' 10.0.0.{n}"
         wait_until(lambda: self.run(ask) == wanted, WAIT_S, lambda: f"n{n} has another one")
 
     @contextlib.contextmanager
     def writing(self, certificates: str, name: str) -> Iterator[Writer]:
-        """Writes below /written/NAME/ during the block, as root with the certificate in a folder."""
+        """Writes below /written/NAME/ during the block, with root's certificate from the folder `certificates`."""
         output = self.folder / f"written-{name}"
         program = [sys.executable, "-c", WRITER, certificates, f"/written/{name}/"]
         with (

@@ -1,8 +1,8 @@
-"""Writes the folders and backups of a cluster, and damages, ages and mixes them by a seed.
+"""Generates a cluster's data folders and backups from a seed. Some are damaged, outdated or from another cluster.
 
-What they still allow is found without the code under test: an entry can be read if its bytes are in a journal, or if a
-snapshot that covers it was left alone, or if its key is before the cut in a torn one. Each entry has its own frame, and
-damage to a journal always hits an entry.
+The module works out which entries are recoverable, without using the code under test. An entry is recoverable if its
+bytes are in a journal, if an undamaged snapshot covers it, or if its key comes before the cut in a truncated snapshot.
+Each entry has its own frame, and damage to a journal always hits an entry.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tests.unit.tools.recovery.stage import state_after
 LAST = 26
 TOKEN = Settings.cluster_token
 VALUE = bytes(9_000)
-"""Large enough for journals of several files."""
+"""A value that is large enough to make a journal span several files."""
 DAMAGES = ("cut", "cut", "hole", "hole", "file", "snapshot", "identity", "gone", "empty")
 
 
@@ -46,10 +46,13 @@ def put(prefix: str, index: int, term: int) -> Entry:
 
 
 class Disaster:
-    """The acknowledged write of entry N is the key /kept/N. Those that were replaced are below /stale/."""
+    """The files that a failed cluster has left.
+
+    The acknowledged entry N writes the key /kept/N. Log entries that were later replaced write keys below /stale/.
+    """
 
     def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
-        """`addresses`: five, for the peers."""
+        """`addresses` has five peer addresses for the members."""
         self._found(root, seed, addresses)
         chance = self._chance
         self.folders = {peer.name: self._member(peer) for peer in self.peers}
@@ -79,7 +82,7 @@ class Disaster:
         self.in_torn: set[int] = set()
         """The writes that can be read in torn snapshots."""
         self.known_end = 0
-        """The last entry of which the files have a trace."""
+        """The index of the last entry that has left any evidence in the files."""
         self.gone: list[str] = []
 
     def _new_log(self, prefix: str) -> list[Entry]:
@@ -147,7 +150,7 @@ class Disaster:
         storage.release()
 
     def _snapshot(self, folder: Path, log: list[Entry], index: int, released: bool = False) -> Path:
-        """With `released`, the snapshot has no log checksums, like those that version 0.4.0 wrote."""
+        """Writes a snapshot, and returns its path. With `released`, it has no log checksums, as in version 0.4.0."""
         log = log[: index - 1]
         state = state_after([each.content[1:] for each in log if each.content[:1] == REGULAR])
         members = [read_members(each.content) for each in log if each.content[:1] == MEMBERS]
@@ -170,7 +173,7 @@ class Disaster:
         del self._snapshots[file]
 
     def _tear(self, file: Path) -> None:
-        """Cuts the state in a snapshot short, among its keys, among its changes, or after them."""
+        """Truncates the state in a snapshot, at a random point in its keys, in its history, or after both."""
         store, chance = SnapshotStore(LocalDisk(file.parent)), self._chance
         whole = store.check(file.name)
         state = load_state(store.slices(whole))
@@ -218,7 +221,10 @@ class Disaster:
         return {i for i in self.writes if i <= saved or self._log[i - 2].content in journals}
 
     def _strangers(self) -> list[Path]:
-        """Copies of a cluster with the same settings. Only its id differs, so our folders must still have theirs."""
+        """Returns data folders or backups of another cluster that has the same settings.
+
+        Only the cluster id tells the two clusters apart, so the list is empty if one of our folders has lost that id.
+        """
         for folder in self.folders.values():
             journal = b"".join(file.read_bytes() for file in folder.glob("journal-*"))
             saved = any(file.parent == folder and file.exists() for file in self._snapshots)
@@ -232,14 +238,18 @@ class Disaster:
 
 
 class Rollback(Disaster):
-    """Some members were started from old copies of their folders, and have acknowledged the writes /branch/N since."""
+    """A disaster in which some members were started from old copies of their folders.
+
+    Since then, these members have acknowledged writes to the keys /branch/N.
+    """
 
     def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
         self._found(root, seed, addresses)
         chance, self.strangers = self._chance, []
         self.fork = chance.randrange(6, LAST - 4)
         """The first entry in which the histories differ."""
-        # The members go on with the term after the one that they remember, which the others may have used.
+        # The rolled-back members continue from the last term that they remember, so they may reuse a term of the other
+        # members.
         term = self._log[self.fork - 3].term + 1 + (chance.random() < 0.3)
         elected = bundle([LeaderElected(term, chance.getrandbits(62)), UseVersion(2)])
         branch = [
@@ -253,7 +263,7 @@ class Rollback(Disaster):
         ]
         logs = [self._compacted(each) for each in (self._log, branch)]
         self.had: set[str] = set()
-        """The acknowledged writes that some file has."""
+        """The acknowledged writes that are in at least one file."""
         self.folders, self.backups = {}, []
         for peer in self.peers:
             log = logs[peer.name == "n1" or chance.random() < 0.6]
@@ -267,7 +277,7 @@ class Rollback(Disaster):
             self._note(log[: self._snapshots[self.backups[-1]] - 1])
 
     def _compacted(self, log: list[Entry]) -> list[Entry]:
-        """In half of the logs, one of the last entries drops the history of the keys."""
+        """Returns the log. In half of the cases, a compaction replaces one of its last two entries."""
         place = len(log) - self._chance.randint(1, 2)
         if self._chance.random() < 0.5:
             return log

@@ -1,5 +1,6 @@
-"""A gRPC server that registers itself: `python echo_server.py ID ENDPOINTS [LOG]`. It drains and ends when its input
-ends.
+"""A gRPC server that registers itself: `python echo_server.py ID ENDPOINTS [LOG]`.
+
+It drains and exits when its standard input is closed.
 
 It writes each request to the file LOG before it handles it. So a test knows which request was in progress when the
 server was killed.
@@ -30,7 +31,7 @@ def main() -> None:
     def echo(request: bytes, context: Any) -> bytes:
         if log is not None:
             os.write(log, request + b"\n")
-        # A delay, so that there are always calls in flight.
+        # Delay the reply, so that there are always calls in flight.
         time.sleep(WORK_S)
         return id.encode()
 

@@ -1,4 +1,4 @@
-"""The rule for the state of an instance (docs/reference/services.md) as a model, and the table of the interfaces."""
+"""A model of the rule for an instance's state (docs/reference/services.md), and each interface's exceptions."""
 
 from __future__ import annotations
 
@@ -21,26 +21,43 @@ from tests.cluster.registrants import (
 
 
 class Row(NamedTuple):
-    """How an interface recognises a run, and its exceptions from the rule. Each text is a list of words."""
+    """Describes how an interface recognises a run of a program, and where it deviates from the rule.
+
+    Each field is a list of words, separated by spaces.
+    """
 
     source: str
-    """The folder and the module that register its instances."""
+    """The folder and the module that register the instances of this interface."""
     run_is: str
-    """`named`: runs are told apart for certain. `begun`: a run's first request shows that it is new.
-    `fields`: a restart counts as the same run. `all-fields`: so it does, and a change of any field as another."""
+    """How the interface tells runs apart.
+
+    With `named`, runs are told apart for certain. With `begun`, the first request of a run shows that the run is new.
+    With `fields`, a restart counts as the same run. `all-fields` is like `fields`, but a change of any field counts as
+    a new run.
+    """
     returns_by: str = ""
-    """The events that list a deregistered run again; `renewal`: it needs none."""
+    """The events after which a deregistered run is listed again. `renewal` means that an ordinary renewal suffices."""
     drain_ends_by: str = ""
-    """`break`, or `changed`: a break during which the program has changed. The cluster takes these for a restart."""
+    """The events that end a drain, because the cluster mistakes them for a restart.
+
+    `break` is any break of the connection. `changed` is a break during which the program has changed.
+    """
     traits: str = ""
-    """`waits`: it is listed again when a newer run has ended.
-    `presumed`: it counts as a new run if it was replaced in a break, and a new state ends an operator's.
-    `retries`: a state is written late if the call times out. `no-checks`: it reports its health as its state.
-    `no-state`: it can't report a state either.
-    `overrides`: only an operator ends an operator's state, and a successor inherits maintenance and reports.
-    `believed`: while it says that it can't serve, that is listed in place of an operator's state.
-    `no-session`: it stays listed in a break, and only its TTL check fails.
-    `hosted`: a break is the loss of its host, and the guard marks it while nothing else keeps calls away."""
+    """The other ways in which the interface deviates from the rule.
+
+    - With `waits`, a replaced run is listed again when the newer run has ended.
+    - With `presumed`, a run counts as new if it was replaced during a break. A new state from the program ends a state
+      that an operator has set.
+    - With `retries`, a state is still written later if the call that sets it times out.
+    - With `no-checks`, the program has no health checks, and reports its health as its state.
+    - With `no-state`, the program can't report a state either.
+    - With `overrides`, only an operator can end a state that an operator has set. The next run inherits maintenance and
+      the reported check results.
+    - With `believed`, a program's report that it can't serve takes precedence over a state that an operator has set.
+    - With `no-session`, the run stays listed during a break, and only its TTL check fails.
+    - With `hosted`, a break is the loss of the run's host. The guard marks the run only while nothing else keeps calls
+      away from it.
+    """
 
     def has(self, trait: str) -> bool:
         return trait in self.traits.split()
@@ -66,26 +83,26 @@ ROWS = {
 
 @dataclass(eq=False)
 class Run:
-    """What is known of one run of a program."""
+    """The model's record of one run of a program."""
 
     name: str
-    """That of the server at its address."""
+    """The name of the server at the run's address."""
     row: Row
     state: str
     result: str
-    """Of its check; empty: it has none yet."""
+    """The result of the run's health check, or an empty string if there is no result yet."""
     probed: bool
-    """Whether the nodes run its check."""
+    """Whether the nodes execute the run's health check."""
     edition: int = 0
-    """Each update raises this number in its metadata."""
+    """A number in the run's metadata, which each update increments."""
     decision: str = ""
-    """An operator's `draining` or `maintenance`."""
+    """The state that an operator has set, if any: `draining` or `maintenance`."""
     spoke_last: bool = True
     """Whether its program has registered or set its state since the last change by an operator."""
     removed: bool = False
     away: bool = False
     kept: bool = False
-    """Whether the guard lists it."""
+    """Whether the service's guard keeps the run listed."""
 
     @property
     def serves(self) -> bool:
@@ -106,11 +123,11 @@ class Run:
 
 
 class Model:
-    """One id of a service."""
+    """The expected state of one instance id of a service."""
 
     def __init__(self) -> None:
         self.runs: list[Run] = []
-        """Those whose programs live, from the oldest to the newest."""
+        """The runs whose programs are still alive, from the oldest to the newest."""
         self.spares: set[str] = set()
         """The other instances of the service. The guard keeps them."""
 

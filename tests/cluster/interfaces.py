@@ -1,4 +1,4 @@
-"""Writes keys through every interface of a cluster, and reads them as the clients of each see them."""
+"""Writes keys through every interface of a cluster, and reads them as each interface's clients see them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.cluster.harness import Cluster
 
 WAIT_S = 60
 BUSY = "/busy/"
-"""The prefix that is left out of views, as it is written all the time."""
+"""A prefix whose keys are written all the time, and which `Interfaces.view` therefore leaves out."""
 PRIVATE = [make_digest_acl("owner", "x", all=True)]
 PUBLISHED = [*PRIVATE, make_acl("world", "anyone", read=True)]
 NAMES = ("a", "b", "a/1", "a/2", "a/1/deep", "a-b", "a.b", "c d", "ü", "z/z/z")
@@ -32,11 +32,11 @@ EUREKA = {
 
 
 class Content(NamedTuple):
-    """What a copy must have."""
+    """The attributes of a key that a copy must preserve."""
 
     value: bytes
     flags: int | None
-    """None: Consul's clients don't see the key, so they are not known."""
+    """The key's Consul flags, or None if they are unknown because Consul's clients don't see the key."""
     acl: tuple
 
 
@@ -52,7 +52,11 @@ View = dict[str, Seen]
 
 
 class Interfaces(contextlib.ExitStack):
-    """Values that begin with `secret` are only written to private znodes, and `hidden` names only below them."""
+    """Clients for all interfaces of a cluster.
+
+    Values that begin with `secret` are written only to private znodes. Names that begin with `hidden` are created only
+    below private znodes.
+    """
 
     def __init__(self, cluster: Cluster, chance: random.Random) -> None:
         super().__init__()
@@ -88,13 +92,13 @@ class Interfaces(contextlib.ExitStack):
         )
 
     def register(self) -> None:
-        """Adds instances, whose keys no tool is asked to change."""
+        """Registers service instances. The tests never ask a tool to change their keys."""
         self._ask("eureka", "POST", "/eureka/apps/SHOP", json={"instance": EUREKA})
         self._ask("consul", "PUT", "/v1/agent/service/register", json={"Name": "db", "Port": 1})
         self.enter_context(self.client.register("web", address="10.0.0.1", port=80, ttl=3600))
 
     def put(self, key: str) -> None:
-        """Writes a key through any interface that has it."""
+        """Writes a key through an interface that is chosen at random from the interfaces that can reach the key."""
         value = self.value()
         ways = ["native", "etcd", "http", *["consul"] * 6 * key.startswith("/consul/")]
         match self._chance.choice(ways):
@@ -181,7 +185,7 @@ class Interfaces(contextlib.ExitStack):
         return view
 
     def leaks(self, view: View) -> list[str]:
-        """Returns the secrets that a stranger can read, and the hidden names that it can list."""
+        """Returns the keys whose secret values or hidden names are visible to a client without credentials."""
         self._stranger.sync("/")
         asked, found = [], []
         for key, seen in view.items():

@@ -1,6 +1,7 @@
-"""`killed.py STEP HOW ARGUMENT...` runs `coordinator ARGUMENT...`, and kills it before its STEP-th change of a machine.
+"""`killed.py STEP HOW ARGUMENT...` runs `coordinator ARGUMENT...`, and kills it partway.
 
-With HOW `power`, the processes that it has started, and the node, are killed with it.
+The command is killed just before it makes its STEP-th change to the machine. If HOW is `power`, its child processes and
+the node are killed too, as in a power failure.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path
 
 CHANGES = ("os.rename", "os.link", "os.symlink", "os.chown", "subprocess.Popen")
 NODE = Path("/run/coordinator.pid")
-"""Of systemctl.py."""
+"""The file in which systemctl.py stores the node's process id."""
 
 
 def kill_before(step: int, *, power: bool) -> None:

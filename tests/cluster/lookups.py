@@ -18,14 +18,14 @@ from tests.clients.xds.wire import XdsStream
 
 WAIT_S = 30
 BALANCER = "127.0.0.9"
-"""The address of some proxies, and of one caller."""
+"""The IP address that some of the proxies have, and from which one of the callers connects."""
 
 
 Look = Callable[[], Awaitable[set[int]]]
 
 
 class Caller:
-    """Asks one node. Each `open` of a row returns a function for the present answer."""
+    """The connections to one node. `Row.open` takes a Caller, and returns a function that gets the current ports."""
 
     def __init__(self, node: Any, stack: AsyncExitStack, http, channel, client) -> None:
         self.node, self.stack, self.http, self.client = node, stack, http, client
@@ -41,7 +41,7 @@ class Caller:
             return (await reply.json() if reply.status == 200 else None), reply.headers
 
     def following(self, read: Callable[[set[int]], Awaitable[None]]) -> Look:
-        """`read` keeps a set of ports current."""
+        """Runs `read` in a task, where it keeps a set of ports up to date. Returns a function that reads the set."""
         ports: set[int] = set()
         task = asyncio.create_task(read(ports))
         self.stack.callback(task.cancel)
@@ -55,7 +55,7 @@ class Caller:
 
 
 def asking(ask: Callable[[Caller, str, str], Awaitable[Any]]):
-    """For an interface that is asked anew each time."""
+    """Makes a `Row.open` function for an interface that needs a new request for each lookup."""
 
     async def open(caller: Caller, service: str, tag: str) -> Look:
         async def look() -> set[int]:
@@ -130,7 +130,7 @@ async def xds(caller: Caller, service: str, tag: str) -> Look:
 
 
 def tagged(open):
-    """Asks for the instances by the reserved tag."""
+    """Wraps a `Row.open` function so that it asks with the reserved tag `no-proxies`."""
     return lambda caller, service, tag: open(caller, service, f"no-proxies.{tag}".rstrip("."))
 
 
@@ -183,7 +183,7 @@ def of_instances(found: Any) -> Any:
 
 
 def of_consul(entries: Any) -> Any:
-    # As clients do that look at the checks themselves.
+    # Drop entries with a critical check, like the Consul clients that evaluate the checks themselves.
     usable = (e for e in entries if all(check["Status"] != "critical" for check in e["Checks"]))
     return [entry["Service"]["Port"] for entry in usable]
 
@@ -197,7 +197,7 @@ def of_prometheus(groups: Any) -> Any:
 
 
 class Row(NamedTuple):
-    """One way to ask, and what its protocol can't do."""
+    """One way to look up endpoints, with the limitations of its protocol."""
 
     interface: str
     """The name of a gateway, a method of `Registry`, or a path of the HTTP API."""
@@ -265,7 +265,10 @@ ROWS = (
 
 
 async def from_balancer(node: Any, stack: AsyncExitStack) -> Any:
-    """Returns a node with addresses that relay connections to it from BALANCER. gRPC can't choose its own address."""
+    """Returns a stand-in for `node` whose addresses relay connections, with BALANCER as their source address.
+
+    The relay is needed because a gRPC client can't choose its source address.
+    """
 
     async def copy(reader, writer) -> None:
         with closing(writer), suppress(ConnectionError):

@@ -22,11 +22,11 @@ class Machine:
 
     namespace: str
     host: str
-    """Its IP address."""
+    """The machine's IP address."""
 
     @property
     def command(self) -> tuple[str, ...]:
-        """The beginning of a command that runs on this machine."""
+        """The prefix that makes a command run on this machine."""
         return "ip", "netns", "exec", self.namespace
 
     @contextmanager
@@ -40,7 +40,7 @@ class Machine:
                 _enter(home.fileno())
 
     def plug(self, state: str) -> None:
-        """Sets its cable `up` or `down`."""
+        """Sets the machine's network interface `up` or `down`."""
         refusal = _ip(f"link set dev eth0 {state}", at=self.namespace)
         assert not refusal, refusal
 

@@ -1,4 +1,4 @@
-"""Starts nodes by forking programs that have already loaded the server, as loading takes nine tenths of a start.
+"""Starts nodes by forking processes that have already imported the server, as imports take 90 % of a start.
 
 Each node is a process of its own, with the same arguments, settings and log as usual. The real command is started by
 test_localcluster.py (in the foreground), `tests/faults/` and `coordinator_client.testing`.
@@ -29,7 +29,11 @@ from tests.support.exits import run_and_end
 
 SETTING = "COORDINATOR_"
 NURSERIES = 2
-"""Each has another order of sets of strings, like separate programs. No node may depend on that order."""
+"""The number of processes that fork nodes.
+
+Like separately started programs, they iterate over sets of strings in different orders. No node may depend on the
+order.
+"""
 
 _lock = threading.Lock()
 _turns = itertools.cycle(range(NURSERIES))
@@ -74,22 +78,22 @@ def _nursery(number: int) -> subprocess.Popen[bytes]:
         stdout=subprocess.PIPE,
         start_new_session=True,
     )
-    # Closes its standard input, which ends it, and waits for it.
+    # At exit, close the nursery's standard input, which ends it, and wait for it.
     atexit.register(nursery.communicate)
     return nursery
 
 
 def main() -> None:
-    """Forks a node for each line of standard input, and prints its pid. Kills those that are left at its end."""
-    # These are imported here because tests that use nodes need neither. The command itself imports the server only when
-    # it serves.
+    """Forks a node for each line of standard input, and prints its pid. Kills the nodes when the input ends."""
+    # The server and its gateways are imported here, because the tests that import this module don't need them.
+    # Importing the command would not suffice, because it imports the server only when it serves.
     with quick_imports():
         from coordinator.server import server
 
         for gateway in server.GATEWAYS:
             gateway.load()
 
-    # So that no ended node remains as a zombie.
+    # Ignore SIGCHLD, so that nodes that have exited don't remain as zombies.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     nodes = {}
     while line := sys.stdin.buffer.readline():
@@ -108,7 +112,7 @@ def main() -> None:
 
 
 def become_node(arguments: Sequence[str], settings: dict[str, str], log: str) -> NoReturn:
-    """Makes this process a node, which ends with it."""
+    """Runs a node in this process, and exits when the node stops."""
     from coordinator import cli
 
     _leave(settings, log)

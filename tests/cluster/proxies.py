@@ -49,7 +49,7 @@ HTTP_FILES = {
     % NGINX_DEFAULTS.replace(" http2", "").replace("grpc_pass grpc", "proxy_pass http"),
     "haproxy-http1": HAPROXY_DEFAULTS.format(mode="http", protocol=""),
 }
-"""For the HTTP API."""
+"""The proxy configurations for the HTTP API."""
 
 
 @contextmanager
@@ -60,9 +60,11 @@ def proxy(
     ports: Sequence[int] = (),
     edits: Mapping[str, str] = {},
 ) -> Iterator[str]:
-    """Runs one of FILES, and yields its address. It gives its first connection or stream to the first node.
+    """Runs a proxy with the configuration `kind` of FILES or HTTP_FILES, and yields its address.
 
-    `ports`: that of the address, and the one on which the shipped nginx serves HTTP. `edits`: texts to replace.
+    The proxy passes its first connection or stream to the first node. `ports` has the port of the yielded address, and
+    the port on which the shipped nginx configuration serves HTTP. `edits` maps texts in the configuration to their
+    replacements.
     """
     program = kind.partition("-")[0]
     need(program)
@@ -89,5 +91,5 @@ def proxy(
 
 
 def _is_bound(port: int) -> bool:
-    """Looks without connecting, which would take the first node's turn."""
+    """Returns whether a socket listens on `port`. A trial connection would advance the proxy's round robin."""
     return f":{port:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text()

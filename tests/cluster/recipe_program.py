@@ -26,7 +26,7 @@ def report(recipe: str, **saw: object) -> None:
 
 
 class Worker:
-    """The part of one program in all recipes."""
+    """Takes part in all recipes on behalf of one program."""
 
     def __init__(self, client: aio.Client, name: str, count: int) -> None:
         self._client = client
@@ -80,7 +80,7 @@ class Worker:
             return {"number": found + 1, "fence": lock.fence}
 
     async def write(self, number: int) -> dict[str, object]:
-        """Writes two keys, which only readers under the lock always see as equal."""
+        """Writes the same value to two keys in turn. A reader without the lock could see different values."""
         async with self._client.rwlock("shared", ttl=TTL_S).writer() as writer:
             found = await self._number("/rwlock/left")
             for side in ("left", "right"):
@@ -159,7 +159,7 @@ class Worker:
         report("barrier", passed=True)
 
     async def rehearse(self) -> None:
-        """Enters and leaves in rounds. The first program determines the last round."""
+        """Enters and leaves a double barrier in rounds. The first program decides which round is the last."""
         number, last = 0, False
         while not last:
             stage = f"/stage/{number:06d}"
@@ -190,7 +190,7 @@ class Worker:
                     await self._client.put(key, f"{self._name}.{number}")
                 found = await self._client.range("/cache/", prefix=True)
                 await cache.wait_for_revision(found.revision, TIMEOUT_S)
-                # The cache may be newer than that, so both are compared at one revision.
+                # The cache may have advanced further, so read the cluster at the cache's revision.
                 revision = cache.revision
                 view = cache.range()
                 then = await self._client.range("/cache/", prefix=True, revision=revision)

@@ -1,4 +1,4 @@
-"""One run of a program for each interface that registers instances."""
+"""Simulated programs that register an instance. Each interface has a class, and each object is one run."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ SETTLE_S = 90
 FAILURES = (aiohttp.ClientError, grpc.RpcError, errors.CoordinatorError, OSError, EOFError)
 SPRING_STATUSES = {"passing": "UP", "starting": "STARTING"}
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
-"""Otherwise a new channel inherits the pauses of others that have failed to reach the address."""
+"""Options that keep a new gRPC channel from inheriting the backoff of other channels to the same address."""
 
 
 async def insist(attempt: Callable[[], Awaitable[Any]]) -> Any:
@@ -52,7 +52,7 @@ async def insist(attempt: Callable[[], Awaitable[Any]]) -> Any:
 
 
 async def in_turn(addresses: list[str], use: Callable[[str], Awaitable[None]]) -> None:
-    """Goes on to the next node whenever a call ends or fails."""
+    """Calls `use` with each address in turn, forever. Moves to the next address whenever a call ends or fails."""
     for address in cycle(addresses):
         with suppress(*FAILURES):
             await use(address)
@@ -76,14 +76,14 @@ async def events(reply: aiohttp.ClientResponse):
 
 
 class Program:
-    """It reaches each node over a link of its own.
+    """One run of a program that registers an instance. It reaches each node over a link that a test can cut.
 
-    Subclasses have `set_state`, `deregister`, `register_again`, and `stay`, which keeps the instance registered through
-    `node`.
+    Subclasses define `set_state`, `deregister`, `register_again` and `stay`. `stay` keeps the instance registered
+    through the address `node`.
     """
 
     lost_request_timeout_s: float | None = PAUSE_S
-    """How long it waits in `say_in_vain`."""
+    """How long `say_in_vain` waits for an answer."""
 
     def __init__(
         self,
@@ -98,9 +98,10 @@ class Program:
         metadata: dict[str, str] | None = None,
         folder: Path | None = None,
     ) -> None:
-        """`check` defines the health check CHECK, as in the keys. `timeout_s` is for the library's calls.
+        """`check` defines the health check CHECK, in the format in which the registry's keys store it.
 
-        `folder` has the files of the program's host, which outlast the run.
+        `timeout_s` is the timeout of the library's calls. `folder` has the files of the program's host, which outlast
+        the run.
         """
         self.folder = folder
         self.stack = AsyncExitStack()
@@ -110,7 +111,7 @@ class Program:
         self.run_name: str | None = uuid.uuid4().hex
         self.session: Any = None
         self.answered = False
-        """Whether a node has answered its registration since the last break."""
+        """Whether a node has answered the program's registration since the last disconnection."""
         self._flow = Direction()
         self._busy = asyncio.Lock()
         """Keeps a renewal from arriving after a change of the state, or after a successor's registration."""
@@ -150,7 +151,7 @@ class Program:
             return await reply.read()
 
     async def disconnect(self, *, silently: bool = False) -> None:
-        """Resets its connections and refuses new ones, or lets all data get lost."""
+        """Resets the program's connections and refuses new ones. With `silently`, it only stops delivering data."""
         self._flow.flowing.clear()
         for link in () if silently else self._links:
             link.cut = True
@@ -204,17 +205,17 @@ class Program:
             await cancel(self._task)
 
     async def exit(self) -> None:
-        """Ends without a word to the cluster."""
+        """Ends the program without deregistering."""
         async with self._busy:
             await self.disconnect()
             await cancel(self._task)
-        # Closing a client that reaches no node takes a while.
+        # Close in the background, because closing a client that reaches no node takes a while.
         closing = asyncio.create_task(self.stack.pop_all().aclose())
         self.stack.push_async_callback(lambda: closing)
 
 
 class Python(Program):
-    """The library goes from node to node by itself, and has its own timeout."""
+    """Registers with the Python library, which handles failover and timeouts by itself."""
 
     lost_request_timeout_s = None
 
@@ -223,7 +224,8 @@ class Python(Program):
         self._client = await self.stack.enter_async_context(client)
         self._registration = await self._register()
         while True:
-            # The library does not tell whether a replaced registration has reached a node.
+            # The library does not tell whether a replaced registration has reached a node, so a read tests the
+            # connection.
             if not self.answered:
                 await insist(lambda: self._client.instances(self.service))
                 self.answered = True
@@ -280,12 +282,15 @@ class Renewing(Program):
 
 
 class Holding(Program):
-    """Its loop goes on after it has deregistered, as in a program that takes long to exit."""
+    """Holds a call open to stay registered.
+
+    The loop continues after the deregistration, as in a program that takes long to exit.
+    """
 
     removed = False
 
     async def register_again(self) -> None:
-        """The former call stays open until the new one is answered."""
+        """Registers with a new call, and keeps the former call open until the new call is answered."""
         former, self.answered = self._task, False
         self._begin_loop()
         await self.wait_for_answer()
@@ -317,7 +322,10 @@ class OverHttp(Program):
 
 
 class HttpPut(Renewing, OverHttp):
-    """It repeats the states in which programs stop, as the cluster can't tell its return from a restart."""
+    """Registers by repeated PUT requests.
+
+    It sends the states `draining` and `critical` again, because the cluster can't tell a reconnection from a restart.
+    """
 
     repeated = ""
 
@@ -327,7 +335,7 @@ class HttpPut(Renewing, OverHttp):
 
     async def renew(self) -> None:
         if self.repeated:
-            # A PUT with a state is a write, so the cluster would never come to rest.
+            # Prefer a keepalive. Each PUT with a state is a write, so the cluster would never become idle.
             with suppress(aiohttp.ClientResponseError):
                 await self.send("POST", f"{self.path}/keepalive")
                 return
@@ -425,7 +433,7 @@ class GrpcHold(Holding, OverGrpc):
 
 
 class Consul(Renewing):
-    """It has no agent, and reports its state to a TTL check."""
+    """Registers through Consul's API without an agent, and reports its state to a TTL check."""
 
     state, registered = "", False
 
@@ -438,7 +446,8 @@ class Consul(Renewing):
         result = "pass" if (self.state or self.first_state) == "passing" else "fail"
         url = f"http://{self.node}/v1/agent/check/{result}/service:{self.id}"
         async with self.http.put(url, raise_for_status=False) as reply:
-            if reply.status != 404:  # With 404, an operator has deregistered it.
+            # Status 404 means that an operator has deregistered the instance.
+            if reply.status != 404:
                 reply.raise_for_status()
 
     async def register_again(self) -> None:
@@ -469,7 +478,7 @@ class Consul(Renewing):
 
 
 class AtAgent(Consul):
-    """It registers at an agent, which starts and ends with it. A break cuts the agent off from the nodes."""
+    """Registers at an agent that starts and ends with the program. `disconnect` cuts the agent off from the nodes."""
 
     async def run(self) -> None:
         ports = (int(address.rpartition(":")[2]) for address in self.addresses)
@@ -484,7 +493,7 @@ class AtAgent(Consul):
 
 
 class Eureka(Renewing):
-    """It registers again when its state has changed, or a renewal gets status 404."""
+    """Registers through Eureka's API, and again whenever its state changes or a renewal gets status 404."""
 
     state, changed_ms, described, sent = "", 0, None, False
 
@@ -523,7 +532,7 @@ class Eureka(Renewing):
 
 
 class Curator(Renewing):
-    """Like Curator's discovery, it deletes its znode and creates it again on each new connection."""
+    """Registers like Curator's service discovery, which deletes and recreates its znode on each new connection."""
 
     state, password, heard_at = "", bytes(16), 0.0
 
@@ -553,7 +562,8 @@ class Curator(Renewing):
 
     async def stay(self) -> None:
         if time.monotonic() > self.heard_at + self.ttl_s:
-            self.session = 0  # Curator does not wait to be told that it has expired.
+            # Curator gives up the session without waiting to be told that it has expired.
+            self.session = 0
         reader, writer = await asyncio.open_connection(*self.node.split(":"))
         with closing(writer):
             async with self._busy:
@@ -563,7 +573,7 @@ class Curator(Renewing):
                     "!8xq4x16s", await self._exchange(hello)
                 )
                 if not self.session:
-                    return  # it has expired
+                    return  # The session has expired.
                 for parent in b"/services", self.path.rpartition(b"/")[0]:
                     await self._ask(messages.create(parent), NodeExistsError.code)
                 ephemeral = messages.create(self.path, self.data, flags=1)
@@ -638,5 +648,5 @@ class Etcd(Renewing):
 
 
 YIELDING = (Python, HttpHold, GrpcHold)
-"""These wait while a newer run has their id. Two runs of the others would take it from each other."""
+"""The programs that wait while a newer run has their id. Two runs of any other program would compete for the id."""
 KINDS = (*YIELDING, HttpPut, GrpcRegister, Consul, Eureka, Curator)

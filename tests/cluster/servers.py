@@ -78,7 +78,7 @@ exec "$login" "$*"
 def server(machine: Machine, programs: Path, earlier: Path | None = None) -> Iterator[None]:
     """Boots a new machine. During the block, `ssh root@HOST` from the folder `programs` runs commands there.
 
-    `earlier`: the source of version EARLIER, which gets a virtual environment too.
+    `earlier` is the source folder of version EARLIER. If it is given, that version gets a virtual environment too.
     """
     for program in ("unshare", "nsenter", "useradd"):
         if shutil.which(program) is None:

@@ -1,6 +1,6 @@
-"""Runs coordctl in a process that stands still after a given number of calls, until the test lets it go on or ends it.
+"""Runs coordctl in a process that pauses after a given number of calls, until the test resumes or ends it.
 
-Its pages have a few keys, so that a small subtree takes many calls.
+The page size is reduced to a few keys, so that even a small subtree takes many calls.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _processes.set_forkserver_preload([__name__, "tests.support.whole_client"])
 
 
 class Stoppable:
-    """One run. `calls` 0: it never stands still."""
+    """One run of coordctl, which pauses after `calls` calls. If `calls` is 0, it never pauses."""
 
     def __init__(self, words: Sequence[str], env: Mapping[str, str], log: Path, calls: int) -> None:
         self._log = log
@@ -38,7 +38,7 @@ class Stoppable:
         theirs.close()
 
     def stands_still(self) -> bool:
-        """Waits until it does, or has ended."""
+        """Waits until coordctl pauses or exits. Returns whether it has paused."""
         assert self._pipe.poll(WAIT_S), "coordctl hangs"
         try:
             return self._pipe.recv()
@@ -46,7 +46,7 @@ class Stoppable:
             return False
 
     def finish(self, number: int | None = None) -> tuple[int, str]:
-        """Sends a signal, if any, and lets it go on; returns its exit code and all that it printed."""
+        """Sends the signal `number`, if given, and resumes coordctl. Returns its exit code and all its output."""
         if number is not None:
             os.kill(self._process.pid, number)
         self._pipe.close()

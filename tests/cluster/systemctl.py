@@ -18,7 +18,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-# This program runs without the packages of the repository.
+# Load the helper by its path, because this program runs without the packages of the repository.
 end_of = runpy.run_path(str(Path(__file__).parents[1] / "support" / "exits.py"))["end_of"]
 
 UNIT = Path("/etc/systemd/system/coordinator.service")
@@ -35,7 +35,7 @@ def reload() -> None:
 
 
 def running() -> int | None:
-    """Returns a descriptor of the service's process, which is readable when that has ended."""
+    """Returns a descriptor that becomes readable when the service's process exits, or None if it isn't running."""
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         process = end_of(int(PID.read_text()))
         if not select.select([process], [], [], 0)[0]:

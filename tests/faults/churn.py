@@ -1,4 +1,4 @@
-"""Visits of short-lived clients. Each has new connections and a new name, and removes what it made."""
+"""Visits of short-lived clients. Each visit uses new connections and a new name, and removes what it created."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Target:
         return grpc.insecure_channel(self.addresses["client"])
 
     def http(self, port: str) -> httpx.Client:
-        # Loading the system's certificates would take longer than the visit.
+        # Start with an empty context, because loading the system's CA certificates would take longer than the visit.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self.tls:
             context.load_verify_locations(self.tls.ca_file)
@@ -61,7 +61,7 @@ class Target:
         )
 
     def tls_options(self, switch: str, authority: str, certificate: str, key: str) -> dict:
-        """Returns the TLS arguments of another client library, which has these names for them."""
+        """Returns the TLS keyword arguments for a third-party client library. The parameters give their names."""
         if not (tls := self.tls):
             return {}
         return {switch: True, authority: tls.ca_file, certificate: tls.cert_file, key: tls.key_file}
@@ -131,7 +131,7 @@ def http(at: Target, name: str) -> None:
         with web.stream("GET", f"/api/v1/watch?prefix=/{name}/"):
             web.put(f"/api/v1/keys/{name}/key", content=name)
             web.delete(f"/api/v1/keys/{name}/key")
-        # These two are left for the nodes to remove, like those of a program that crashes.
+        # These two instances are left for the nodes to remove, as if their program had crashed.
         web.put(f"/api/v1/services/{name}/expires", json=instance | {"ttl_s": 2})
         with (
             web.stream("POST", f"/api/v1/services/{name}/held/hold", json=instance),

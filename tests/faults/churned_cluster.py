@@ -1,4 +1,4 @@
-"""Three nodes, an agent and a program for each client library, which are churned and report their memory."""
+"""Runs three nodes, an agent and a program for each client library under churn, and measures their memory."""
 
 from __future__ import annotations
 
@@ -40,15 +40,15 @@ SETTINGS = {
     "LIMITS_LOGINS_PER_S_MAX": 100,
     "TIMING_DIGEST_CHECK_MS": 2000,
     "TIMING_GUARD_WINDOW_MS": 1000,
-    # An election would fail a visit.
+    # Long timeouts prevent elections, which would make a visit fail.
     "TIMING_ELECTION_TIMEOUT_MS_MIN": 4000,
     "TIMING_ELECTION_TIMEOUT_MS_MAX": 6000,
     "WEBHOOK_NETWORKS": "127.0.0.1/32",
     "REFRESH_NETWORKS": "127.0.0.1/32",
 }
-"""Those bounds that are settings are lowered here, and the others in `census.BOUNDS`."""
+"""The settings of the nodes. They lower the configurable limits; `census.BOUNDS` lowers the other limits."""
 FIRST_SOURCE = IPv4Address("127.1.0.1")
-"""Each round has a new client address, as each pod has."""
+"""The first client address. Each round uses a new address, as a new pod would."""
 
 
 class Memory(NamedTuple):
@@ -119,7 +119,7 @@ class ChurnedCluster:
             self._pids[role] = node.pid
 
     def _enable_authentication(self) -> str:
-        """Returns a token of root."""
+        """Creates the users, enables authentication, and returns an API token of root."""
         self._client.add_role("root")
         for user in ("root", "dns", certificates.USER):
             self._client.add_user(user, "a password")

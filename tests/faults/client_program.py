@@ -23,9 +23,9 @@ async def client_program(
     *,
     inside: Sequence[str] = (),
 ) -> AsyncIterator[None]:
-    """Runs the program during the block, and then adds its failures.
+    """Runs the program during the block, and then appends its failures to `failures`.
 
-    `inside` is the beginning of a command that runs another one in its network namespace.
+    `inside` is a command prefix that makes the program run in a network namespace.
     """
     program = await asyncio.create_subprocess_exec(
         *(*inside, sys.executable, "-P", traffic.__file__, name, ",".join(endpoints)),

@@ -38,7 +38,7 @@ class Refused(Exception):
 
 
 class ConsulWorker:
-    """One client, which sends each request to any node."""
+    """One client, which sends each request to a random node."""
 
     def __init__(
         self, name: str, prefix: str, addresses: Sequence[str], trace: Trace, seed: str
@@ -46,7 +46,7 @@ class ConsulWorker:
         self._name, self._prefix, self._addresses, self._trace = name, prefix, addresses, trace
         self._rng = random.Random(seed)
         self._lock = f"locks/{_entry(prefix).strip('/')}"
-        """Outside of the round's history, as the end of a session writes its value again."""
+        """The lock's key. It is outside the round's prefix, because the end of a session writes its value again."""
         self._number = 0
         self._http: aiohttp.ClientSession
 
@@ -60,7 +60,7 @@ class ConsulWorker:
                 await asyncio.sleep(self._rng.uniform(0, PAUSE_S_MAX))
 
     async def _ask(self, method: str, path: str, body: object = None) -> Any:
-        """Returns the JSON of the reply; None for status 404."""
+        """Sends a request to a random node. Returns the JSON of the reply, or None for status 404."""
         url = f"http://{self._rng.choice(self._addresses)}/v1/{path}"
         data = body if isinstance(body, str | None) else json.dumps(body)
         try:
@@ -104,7 +104,7 @@ class ConsulWorker:
         await self._write(key, Swap(value, self._value()), condition)
 
     async def _write(self, key: str, input: Put | Swap, condition: str | dict[str, Any]) -> None:
-        """`condition`: the parameters of a plain request, or the first step of a transaction."""
+        """Writes a key. `condition` is the query string of a plain request, or the first step of a transaction."""
         trace, called_s = self._trace, time.monotonic()
         try:
             if isinstance(condition, str):
@@ -125,7 +125,7 @@ class ConsulWorker:
             )
 
     async def _transact(self, *steps: dict[str, Any]) -> int:
-        """Returns the index of the key of the last step."""
+        """Runs a transaction, and returns the ModifyIndex of the key in its last step."""
         return (await self._ask("PUT", "txn", steps))["Results"][-1]["KV"]["ModifyIndex"]
 
     async def _hold(self, key: str) -> None:
@@ -137,7 +137,7 @@ class ConsulWorker:
         tenure = Tenure(self._lock, id, fence, time.monotonic(), opened_s + SESSION_S)
         self._trace.tenures.append(tenure)
         for _ in range(self._rng.randrange(1, 4)):
-            # Sometimes it is paused for longer than its session lasts.
+            # Sometimes the holder pauses for longer than its session lasts.
             await asyncio.sleep(self._rng.choices((PAUSE_S_MAX, 1.5 * SESSION_S), (30, 1))[0])
             value = guarded_value(self._lock, fence, self._value())
             await self._write(key, Put(value), _step("check-session", self._lock, Session=id))

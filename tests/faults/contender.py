@@ -4,14 +4,14 @@
 
 The kind determines what a contender does while it holds the lock:
 
-- `plain`: writes that it came, writes that it went, and releases the lock.
-- `dying`: prints `holding` and its fence, and keeps the lock until the program is killed.
-- `paused`: prints `holding` and its fence, and blocks, without keep-alives, until it reads a line; then makes a guarded
-  write.
-- `ousted`: has its session closed by another client, waits for the next holder, then makes a guarded write.
+- A `plain` contender writes one key on entering and one on leaving, and releases the lock.
+- A `dying` contender prints `holding` and its fence, and keeps the lock until the program is killed.
+- A `paused` contender prints `holding` and its fence, and blocks without keep-alives until it reads a line. Then it
+  makes a guarded write.
+- An `ousted` contender has its session closed by another client, waits for the next holder, and makes a guarded write.
 
-The last two print `refused` or `accepted`, and then acquire the lock once more, as plain ones. A contender that loses
-its place in the queue prints `again` and starts again.
+The last two kinds print `refused` or `accepted`, and then acquire the lock once more as plain contenders. A contender
+that loses its place in the queue prints `again` and starts again.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ async def try_stale(lock: aio.Lock, who: str) -> None:
 async def paused(client: aio.Client, lock: aio.Lock, who: str) -> None:
     await come(lock, who)
     report("holding", who, str(lock.fence))
-    sys.stdin.readline()  # blocks the whole program, as a long pause of the machine does
+    sys.stdin.readline()  # This blocks the whole program, as a long pause of the machine does.
     await try_stale(lock, who)
 
 
@@ -95,7 +95,7 @@ async def contend(client: aio.Client, who: str, turn: Turn) -> None:
             await lock.acquire()
             await turn(client, lock, who)
             if turn is plain:
-                # The contender is served, even if the reply to this is lost.
+                # The contender has had its turn, even if the reply to the release is lost.
                 await lock.release()
                 report("served", who)
                 return

@@ -18,7 +18,10 @@ FILLER = "filler"
 
 
 def build_fsync_fault(folder: Path) -> dict[str, str] | str:
-    """Compiles a library that can make fsync fail. Returns the environment that preloads it, or why there is none."""
+    """Compiles a library that can make fsync fail.
+
+    Returns the environment variables that preload the library, or the reason why it can't be built.
+    """
     compiler = shutil.which("gcc") or shutil.which("cc")
     if compiler is None or not sys.platform.startswith("linux"):
         return "fsync can't be made to fail: this requires Linux and gcc"
@@ -103,6 +106,6 @@ def _unmount(folder: Path) -> None:
 
 
 def abandon(folder: Path) -> None:
-    """Unmounts everything that is still mounted there, at the end of a run."""
+    """Unmounts `folder` if it is still mounted at the end of a run."""
     with contextlib.suppress(subprocess.CalledProcessError):
         _unmount(folder)

@@ -27,7 +27,7 @@ JOINING_MAX = 2
 STATUS_TIMEOUT_S = 1.0
 DIGEST_TIMEOUT_S = 10.0
 STARVED_S = (0.25, 0.03)
-"""How long a starved node waits, and how long it then runs."""
+"""How long a starved node is paused, and how long it then runs."""
 
 
 class FleetError(Exception):
@@ -41,7 +41,7 @@ class Fleet:
         self, folder: Path, count: int, proxied: bool, environment: Mapping[str, str] | None = None
     ) -> None:
         self.folder = folder
-        # Includes space for nodes that join later.
+        # The port range has room for the nodes that join later.
         self.nodes = plan_nodes(folder, count, find_base_port(count + JOINING_MAX))
         self._token = secrets.token_hex(8)
         self._environment = dict(environment or {})
@@ -52,7 +52,7 @@ class Fleet:
         self._joining: set[int] = set()
         self._running: dict[int, asyncio.subprocess.Process] = {}
         self._ending: dict[int, asyncio.subprocess.Process] = {}
-        """Nodes that were told to stop, until they have."""
+        """The nodes that were told to stop and have not exited yet."""
         self._started_s: dict[int, float] = {}
         self._starting = [asyncio.Lock() for _ in self.nodes]
         self._paused: set[int] = set()
@@ -60,7 +60,7 @@ class Fleet:
         self.links = Links({i: node.peer for i, node in enumerate(self.nodes, 1)})
         self._proxied = proxied
         self.ended: list[str] = []
-        """Processes that ended unexpectedly since this was last read."""
+        """The processes that have ended unexpectedly since this list was last read."""
 
     async def __aenter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -98,7 +98,7 @@ class Fleet:
         return self._client
 
     def log_path(self, number: int) -> Path:
-        """Next to the data folder, so that the log can be written when the disk is full."""
+        """Returns the path of a node's log, which is outside the data folder so that a full disk doesn't affect it."""
         return self.folder / f"{self.nodes[number - 1].name}.log"
 
     def trigger(self, number: int) -> Path:
@@ -110,7 +110,7 @@ class Fleet:
 
     @contextmanager
     def sick_disk(self, number: int, trouble: str) -> Iterator[None]:
-        """Gives the disk of a node a trouble of `sick_node` for the block."""
+        """Makes a node's disk misbehave during the block. `sick_node` describes the values of `trouble`."""
         self._disk_trouble(number).write_text(trouble)
         try:
             yield
@@ -129,7 +129,7 @@ class Fleet:
             self.resume(number)
 
     def plan_next(self) -> int:
-        """Returns the number of a new node, which joins when it starts. It must have been added as a member."""
+        """Plans a new node, and returns its number. The node joins when it starts, so add it as a member first."""
         self.nodes.append(plan_next_node(self.folder, self.nodes))
         self._starting.append(asyncio.Lock())
         self._joining.add(len(self.nodes))

@@ -1,4 +1,4 @@
-"""Clients of the HTTP API, etcd, Eureka, DNS and Redis. Each call goes to a random node, even if that is down."""
+"""Clients of the HTTP API, etcd, Eureka, DNS and Redis. Each call goes to a random node, which may be down."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ UNANSWERED = (aiohttp.ClientError, dns.exception.Timeout, redis.RedisError, OSEr
 
 
 class GatewayWorker(ABC):
-    """Makes steps while faults happen. Afterwards, a step must succeed on every node."""
+    """Repeats `_step` while faults are injected. Afterwards, `_step` must succeed on every node."""
 
     def __init__(self, prefix: str, nodes: Sequence[Node], trace: Trace, seed: str) -> None:
         self.name = type(self).__name__
@@ -56,7 +56,7 @@ class GatewayWorker(ABC):
 
     @abstractmethod
     async def _step(self, node: Node) -> bool:
-        """Uses the node; returns whether it has served."""
+        """Sends requests to the node, and returns whether the node has served them."""
 
 
 class KeyWorker(GatewayWorker):
@@ -158,7 +158,7 @@ class RedisWorker(GatewayWorker):
 
 
 def redis_of(node: Node) -> redis.asyncio.Redis:
-    """A client that repeats no command."""
+    """Returns a Redis client that never retries a command."""
     return redis.asyncio.from_url(f"redis://{node.gateways['redis']}", retry=Retry(NoBackoff(), 0))
 
 

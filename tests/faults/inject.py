@@ -28,7 +28,7 @@ from tests.faults.plan import (
 FAILING_END_TIMEOUT_S = 20.0
 FULL_END_TIMEOUT_S = 6.0
 EXITS_FINE = (1, 2)
-"""The node must stop, or fail to start, with one of these messages."""
+"""The exit codes that are accepted from a node that stops because its disk has failed."""
 
 
 class Injector:
@@ -39,7 +39,7 @@ class Injector:
         self._rng = rng
 
     async def inject(self, fault: Fault) -> None:
-        """Raises FleetError if nodes don't react as they should."""
+        """Causes one fault. Raises FleetError if the nodes don't react as they should."""
         fleet = self._fleet
         match fault:
             case Kill(victims, for_s):
@@ -108,7 +108,7 @@ class Injector:
         await fleet.start(number)
 
     async def _fill(self, number: int) -> None:
-        """Gives a node a small disk, fills this while the node runs, and then returns its normal disk."""
+        """Moves a node to a small disk, fills the disk while the node runs, and then moves the node back."""
         fleet = self._fleet
         name = fleet.nodes[number - 1].name
         disk = SmallDisk(Path(fleet.nodes[number - 1].data_dir))

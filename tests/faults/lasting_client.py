@@ -1,7 +1,7 @@
-"""A program whose client, views and balancers last, while everything that they see comes and goes.
+"""A program whose client, views and balancers live long, while all that they observe is created and removed.
 
-Its arguments are `blocking` or `asyncio`, and the address of a node. It answers each line of its input with one line:
-a name starts a round of work with that name, and an empty line asks for a census.
+Its arguments are `blocking` or `asyncio`, and the address of a node. It answers each line of its input with one line. A
+name starts a round of work with that name, and an empty line asks for a census of its memory (see census.py).
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from tests.faults import census
 
 WAIT_S = 60
 LONG_S = 3600
-"""A TTL that outlasts the test, so that what is only removed by its expiry counts as left behind."""
+"""A TTL that outlasts the test, so that anything that is removed only on expiry shows up as a leak."""
 
 
 async def done(result):
-    """Returns the result of a call of either client."""
+    """Returns the result of a call of the blocking or the asyncio client."""
     return await result if inspect.isawaitable(result) else result
 
 
 class Stack(contextlib.AsyncExitStack):
     async def enter(self, manager):
-        """Enters a context manager of either client."""
+        """Enters a context manager of the blocking or the asyncio client."""
         if hasattr(manager, "__aenter__"):
             return await self.enter_async_context(manager)
         return self.enter_context(manager)
@@ -86,7 +86,8 @@ async def main(kind: str, address: str) -> None:
                     await work(stack, name)
                 print(name, flush=True)
             else:
-                # A forked child can't count, because a client drops its connections and sessions there.
+                # Take the census in this process, because a client drops its connections and sessions in a forked
+                # child.
                 print(json.dumps(census.references_by_owner()), flush=True)
 
 

@@ -21,9 +21,9 @@ class Direction:
 
     delay_s: float = 0.0
     rate_bytes_s: float = 0.0
-    """0 means no limit."""
+    """The bandwidth in bytes per second; 0 means no limit."""
     flowing: asyncio.Event = field(default_factory=asyncio.Event)
-    """While it is not set, data is held back without an error."""
+    """While this event is not set, data is held back without an error."""
 
     def __post_init__(self) -> None:
         self.flowing.set()
@@ -34,7 +34,7 @@ class Direction:
 
 
 class Link:
-    """The path from a member that connects to the one that listens, and back."""
+    """A proxy for the connections that one member opens to another member."""
 
     def __init__(self, target: str, there: Direction, back: Direction) -> None:
         self._target = target
@@ -46,7 +46,7 @@ class Link:
 
     @property
     def address(self) -> str:
-        """The address at which the connecting member finds the other one."""
+        """The address at which the proxy listens."""
         assert self._server is not None
         return f"{HOST}:{self._server.sockets[0].getsockname()[1]}"
 
@@ -77,7 +77,8 @@ class Link:
             if not self.cut:
                 await self._carry(reader, writer)
         except asyncio.CancelledError:
-            # Only `drop` cancels tasks. The server would report this as an error that was never retrieved.
+            # Only `drop` cancels this task. Swallow the cancellation, which the server would report as an unretrieved
+            # error.
             return
         finally:
             self._open.discard(task)

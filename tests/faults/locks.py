@@ -39,7 +39,7 @@ from tests.faults.fleet import Fleet, running
 KEYS = f"/locks/{LOCK}/"
 PLAIN_PROGRAMS = 6
 DYING_CONTENDERS = 3
-"""Contenders in each program that is killed. One of them is the holder."""
+"""The number of contenders in each program that is killed. One of them holds the lock at that time."""
 DOWN_S = 2.0
 """How long a killed node stays down."""
 WAIT_S = 300.0
@@ -61,7 +61,7 @@ class Plan:
 
 @dataclass
 class Program:
-    """Some contenders, and their output."""
+    """A process that runs several contenders, and its output."""
 
     kind: str
     name: str
@@ -70,7 +70,7 @@ class Program:
     output: list[str] = field(default_factory=list)
     holding: asyncio.Event = field(default_factory=asyncio.Event)
     fence: int = 0
-    """The fence of its holder."""
+    """The fence of the program's contender that holds the lock."""
 
     async def listen(self) -> None:
         assert self.running.stdout is not None
@@ -88,9 +88,9 @@ class History:
     """The history of the keys, by revision."""
 
     places: dict[int, bytes] = field(default_factory=dict)
-    """By revision: the key of a contender that joined the queue."""
+    """Maps a revision to the key of the contender that joined the queue in it."""
     gone: dict[int, set[bytes]] = field(default_factory=dict)
-    """By revision: keys of contenders that left the queue."""
+    """Maps a revision to the keys of the contenders that left the queue in it."""
     turns: list[tuple[int, str, str, float]] = field(default_factory=list)
     """Revision, key and value of the writes of holders, and when the watch reported them."""
     moved: asyncio.Condition = field(default_factory=asyncio.Condition)
@@ -177,7 +177,7 @@ class Contest:
         kinds += [("dying", DYING_CONTENDERS)] * plan.kills
         kinds += [("paused", 1)] * plan.pauses
         kinds += [("ousted", plan.ousted)] * (plan.ousted > 0)
-        # In random order, so that faults of holders are spread over the run.
+        # Start the programs in random order, so that faults of holders are spread over the run.
         random.shuffle(kinds)
         for number, (kind, count) in enumerate(kinds):
             self.programs.append(await self._spawn(kind, f"{kind}-{number}", count))
@@ -203,7 +203,7 @@ class Contest:
             )
 
     async def wait_standing(self, count: int) -> None:
-        """Waits until this many contenders are in the queue."""
+        """Waits until at least `count` contenders are in the queue."""
         async with self._client.watch(KEYS, prefix=True) as watch:
             while (await self._client.range(KEYS, prefix=True, count_only=True)).count < count:
                 await watch.next()

@@ -9,7 +9,11 @@ from dataclasses import dataclass
 from coordinator_client import aio
 
 SESSION_TTL_S = 40.0
-"""On two cores, restarts leave a cluster without a leader for up to 18 s. A session survives two thirds of its TTL."""
+"""A TTL that outlasts the outages.
+
+On two cores, restarts leave a cluster without a leader for up to 18 s. A session survives an outage of two thirds of
+its TTL.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +26,7 @@ class Change:
 
 
 class Observer:
-    """A watch of a prefix from one revision on, which continues on another node when its own fails."""
+    """Watches a prefix from a given revision, and moves to another node when the current node fails."""
 
     def __init__(self, name: str, endpoints: Sequence[str], prefix: str, revision: int) -> None:
         self.name = name
@@ -36,7 +40,7 @@ class Observer:
         self._progress = asyncio.Condition()
 
     async def run(self) -> None:
-        """Continues until it is canceled or the watch fails."""
+        """Records changes until the task is canceled or the watch fails."""
         async with aio.connect(self._endpoints, shuffle=False) as client:
             watch = client.watch(self._prefix, prefix=True, start_revision=self._start)
             try:

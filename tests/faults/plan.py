@@ -37,13 +37,16 @@ class Pause:
 
 @dataclass(frozen=True)
 class Partition:
-    """Some members can't reach others. `cut`: connections are closed; otherwise data is held back without an error.
+    """A fault in which some members can't reach others.
 
-    - alone: no data between one member and the others
-    - mute: no data from one member to the others
-    - deaf: no data from the others to one member
-    - one-way: no data from one member to one other
-    - halves: no data between a minority and the rest
+    With `cut`, their connections are closed. Otherwise, data is held back without an error. `shape` says which traffic
+    is blocked:
+
+    - `alone` blocks all traffic between one member and the others.
+    - `mute` blocks the traffic from one member to the others.
+    - `deaf` blocks the traffic from the others to one member.
+    - `one-way` blocks the traffic from one member to one other member.
+    - `halves` blocks all traffic between a minority and the rest.
     """
 
     shape: Shape
@@ -79,7 +82,7 @@ class SyncFails:
 
 @dataclass(frozen=True)
 class SickDisk:
-    """The disks of nodes have a trouble of `sick_node` for a while."""
+    """The disks of nodes misbehave for a while. `sick_node` describes the values of `trouble`."""
 
     victims: Victims
     trouble: str
@@ -120,10 +123,10 @@ KINDS = (
 )
 
 ALONE = ("full-disk", "sync-fails")
-"""Kinds that need to observe how their node reacts."""
+"""The kinds of faults that never overlap with another fault, because they check how their node reacts."""
 
 SICK_S = (3.0, 7.0)
-"""Mostly long enough for a node to become stale, and for a leader to resign."""
+"""The range of durations of a sickness. Most are long enough for a node to become stale and a leader to resign."""
 
 
 def describe(fault: Fault) -> str:
@@ -151,9 +154,9 @@ def describe(fault: Fault) -> str:
 
 
 def make_plan(seed: int, number: int, left_out: Sequence[str] = ()) -> list[tuple[Fault, ...]]:
-    """Returns the faults of round `number`: one of a kind that each round takes in turn, and some random ones.
+    """Returns the faults of round `number`. The faults in one tuple happen at the same time.
 
-    Those of one tuple happen at the same time.
+    The kind of one fault rotates from round to round, and the other faults are random.
     """
     rng = random.Random(f"{seed}/{number}")
     kinds = [kind for kind in KINDS if kind not in left_out]
@@ -228,7 +231,7 @@ def _victims(kind: str) -> Victims:
 def choose(
     victims: Victims, numbers: Sequence[int], leader: int | None, rng: random.Random
 ) -> list[int]:
-    """Returns the affected nodes. Without a leader, any node can take its place."""
+    """Returns the affected nodes. If there is no leader, a random node is treated as the leader."""
     first = leader if leader is not None else rng.choice(numbers)
     others = rng.sample([n for n in numbers if n != first], len(numbers) - 1)
     match victims:

@@ -59,7 +59,7 @@ async def write(name: str, endpoints: Sequence[str], tally: Tally, stop: asyncio
 
 
 async def watch(endpoints: Sequence[str], begun: asyncio.Event) -> Counter[int]:
-    """Returns how often it saw each revision of the writes, up to the last one."""
+    """Watches until the key LAST is written, and returns how often each revision was reported."""
     seen: Counter[int] = Counter()
     async with (
         aio.connect(endpoints, timeout_s=WRITE_TIMEOUT_S) as client,
@@ -80,7 +80,7 @@ class Restart:
     name: str
     led: bool
     stopped_s: float
-    """How long it took to stop."""
+    """How long the node took to stop."""
     gap_s: float
     """Longest time without an acknowledged write, until a while after the restart."""
     failures: int

@@ -48,11 +48,11 @@ class Round:
     faults: list[str]
     acknowledged: int = 0
     by_zookeeper: int = 0
-    """Further acknowledged writes, of ZooKeeper's clients."""
+    """The number of writes acknowledged to ZooKeeper's clients, which `acknowledged` does not include."""
     by_consul: int = 0
-    """The same for Consul's clients."""
+    """The number of writes acknowledged to Consul's clients."""
     locks: int = 0
-    """Number of times that one of them acquired the lock."""
+    """The number of times that a Consul client acquired the lock."""
     unknown: int = 0
     refused: int = 0
     reads: int = 0
@@ -128,7 +128,7 @@ async def run_rounds(
     only: Sequence[int] | None = None,
     end_s: float = float("inf"),
 ) -> Report:
-    """Runs rounds on one cluster, and prints a line for each. Starts none after `end_s`."""
+    """Runs rounds on one cluster, and prints a line for each. No round starts after the time `end_s`."""
     fault = await asyncio.to_thread(build_fsync_fault, folder)
     no_mount = await asyncio.to_thread(why_no_mount)
     reasons = [reason for reason in (no_mount, fault if isinstance(fault, str) else "") if reason]
@@ -272,7 +272,7 @@ async def _disturb(
 
 
 async def _require_progress(fleet: Fleet, prefix: str) -> None:
-    """After all faults, every node must accept writes and answer reads."""
+    """Checks that every node accepts writes and answers reads, once the faults have ended."""
     for node in fleet.nodes:
         key = f"{prefix}progress/{node.name}"
         async with aio.connect(node.client, timeout_s=PROGRESS_TIMEOUT_S) as client:
@@ -282,7 +282,7 @@ async def _require_progress(fleet: Fleet, prefix: str) -> None:
 
 
 async def _put_once_space_is_free(client: aio.Client, key: str) -> None:
-    """Other members refuse writes until a member whose disk was full reports that it has space again."""
+    """Retries a write until it succeeds. Writes are refused until a member whose disk was full reports space."""
     end_s = time.monotonic() + ROOM_TIMEOUT_S
     while True:
         try:

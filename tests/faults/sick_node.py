@@ -1,4 +1,7 @@
-"""Runs `coordinator` on a disk whose trouble the file in FAULT_DISK_TROUBLE names: `hangs`, `slow` or `low`."""
+"""Runs `coordinator` with a simulated disk fault.
+
+The variable FAULT_DISK_TROUBLE names a file that contains the current fault: `hangs`, `slow` or `low` (on space).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Upgrades clusters of earlier releases, node by node, with clients of both; also mixes releases, and downgrades.
+"""Upgrades clusters of earlier releases node by node, with old and new clients. Also mixes releases and downgrades.
 
-The upgrade from the first release also enables TLS between members. It is optional at first, as members of that
-release don't use it.
+The upgrade from `releases.EARLY_BUILD` also enables TLS between members. TLS is optional at first, as members of that
+build don't use it.
 
     python -m tests.faults.upgrade
 """
@@ -37,7 +37,7 @@ PASSWORD = "a long password"
 OPTIONAL = "--peer-tls-optional"
 SMALL_JOURNAL = {"COORDINATOR_LIMITS_JOURNAL_SIZE_BYTES_MAX": str(1 << 20)}
 ENTRIES = 1800
-"""More than a leader keeps after a snapshot, and more than its journal holds."""
+"""A number of log entries that exceeds both what a leader keeps after a snapshot and what its journal holds."""
 SNAPSHOT_INSTALLED = "took over the leader's snapshot"
 COORDCTL = "from coordinator_client.cli import main; main()"
 DOCUMENT = "/config/orders/default.yaml"
@@ -55,7 +55,7 @@ async def call(endpoint: str, method: str, request: object, reply: type, token: 
 
 
 async def add_user(endpoint: str, name: str) -> str:
-    """Returns the error, or an empty string if the user was added."""
+    """Tries to add a user. Returns the error, or an empty string on success."""
     request = auth_pb2.AddUserRequest(name=name, password=PASSWORD)
     try:
         await call(endpoint, "Auth/AddUser", request, auth_pb2.AuthResponse)
@@ -84,7 +84,7 @@ async def author_of_a_write(endpoint: str) -> str:
 
 
 async def fill(fleet: Fleet) -> None:
-    """Creates history, both compacted and not."""
+    """Writes a history of changes, and compacts a part of it."""
     async with aio.connect(fleet.endpoints) as client:
         for number in range(300):
             revision = (await client.put(f"/before/{number % 50}", str(number))).revision
@@ -111,7 +111,7 @@ async def require_tls(fleet: Fleet) -> None:
 
 
 async def upgrade(folder: Path, old: Path) -> list[str]:
-    """Returns the failures."""
+    """Upgrades a cluster from the release in `old`, node by node, while clients use it. Returns the failures."""
     failures: list[str] = []
     async with Fleet(folder, 3, proxied=False) as fleet:
         authority = Authority(folder)
@@ -135,7 +135,7 @@ async def upgrade(folder: Path, old: Path) -> list[str]:
                 leader = await fleet.wait_leader()
                 print(f"upgraded {number}, which led: {led}; now {leader} leads", flush=True)
                 if fleet.sources:
-                    # First a new leader with two old followers, then an old leader with two new followers.
+                    # Test a new leader with two old followers first, and then an old leader with two new followers.
                     await lead(fleet, 1 if number == 1 else 3)
                 await asyncio.sleep(SETTLE_S)
                 refusal = await add_user(fleet.endpoints[number - 1], "root")
@@ -161,7 +161,7 @@ async def check_data_equal(fleet: Fleet) -> None:
 
 
 async def miss_entries(fleet: Fleet, number: int) -> None:
-    """Stops a node for so many entries that the leader must send it a snapshot."""
+    """Stops a node, and restarts it after enough writes that the leader must send it a snapshot."""
     await fleet.stop(number)
     leader = await fleet.wait_leader()
     async with aio.connect(fleet.endpoints[leader - 1]) as client:
@@ -183,7 +183,7 @@ async def refused(fleet: Fleet, number: int) -> str:
 
 
 async def mix(folder: Path, old: Path) -> None:
-    """Members of both releases send each other snapshots and join. In the end, the old program is refused."""
+    """Checks that old and new members exchange snapshots and join, and that the old release is finally refused."""
     async with Fleet(folder, 3, proxied=False, environment=SMALL_JOURNAL) as fleet:
         fleet.sources = {2: old, 3: old}
         await fleet.start()
@@ -259,7 +259,7 @@ async def texts_of(client: aio.Client, key: str) -> list[str]:
 
 
 async def upgrade_to_archive(folder: Path, old: Path) -> list[str]:
-    """Upgrades from the second release. Returns the failures."""
+    """Upgrades from release 0.1.0, which has no archive. Returns the failures."""
     failures: list[str] = []
     async with Fleet(folder, 3, proxied=False) as fleet, aio.connect(fleet.endpoints) as client:
         fleet.sources = dict.fromkeys(fleet.numbers, old)
@@ -278,7 +278,7 @@ async def upgrade_to_archive(folder: Path, old: Path) -> list[str]:
                 del fleet.sources[number]
                 await fleet.start(number)
                 await fleet.wait_leader()
-                # First a new leader with two old followers, then an old leader with two new followers.
+                # Test a new leader with two old followers first, and then an old leader with two new followers.
                 await lead(fleet, 1 if number == 1 else 3)
                 await asyncio.sleep(SETTLE_S)
                 if fleet.sources and await archive_size_bytes(fleet.endpoints[0]):
@@ -299,7 +299,7 @@ async def upgrade_to_archive(folder: Path, old: Path) -> list[str]:
 
 
 async def mix_with_equal_digests(folder: Path, old: Path) -> None:
-    """Members of this release and the second one send each other snapshots, and keep the same state."""
+    """Checks that members of this release and of 0.1.0 exchange snapshots, and keep the same state."""
     async with Fleet(folder, 3, proxied=False, environment=SMALL_JOURNAL) as fleet:
         fleet.sources = {2: old, 3: old}
         await fleet.start()
@@ -313,7 +313,7 @@ async def mix_with_equal_digests(folder: Path, old: Path) -> None:
 
 
 async def switch(fleet: Fleet, number: int, source: Path | None) -> None:
-    """Restarts a node with the release in `source`, or with this one."""
+    """Restarts a node with the release in `source`, or with the current code if `source` is None."""
     await fleet.stop(number)
     fleet.sources.pop(number, None)
     fleet.sources |= {} if source is None else {number: source}
@@ -331,7 +331,7 @@ async def coordctl(fleet: Fleet, *arguments: str) -> str:
 
 
 async def hold_and_go_back(folder: Path, old: Path) -> None:
-    """While the format is held, the second release reads all that this one has written; afterwards it refuses."""
+    """Checks that 0.1.0 can read this release's data while the format is held, and refuses the data afterwards."""
     environment = SMALL_JOURNAL | {"COORDINATOR_HOLD_FORMAT": "true"}
     async with (
         Fleet(folder, 3, proxied=False, environment=environment) as fleet,
@@ -341,7 +341,8 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
         await fleet.start()
         await fleet.wait_leader()
         async with asyncio.timeout(TIMEOUT_S):
-            while await add_user(fleet.endpoints[0], "ann"):  # until the format is 2
+            # Adding a user fails until the format is 2.
+            while await add_user(fleet.endpoints[0], "ann"):
                 await asyncio.sleep(0.1)
         for number in fleet.numbers:
             for endpoint in fleet.endpoints:
@@ -406,7 +407,7 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
 
 
 async def examine_without_majority(folder: Path, old: Path) -> None:
-    """Members of the second release let nobody log in without a leader; the doctor goes on without that."""
+    """Checks that `coordctl doctor` works without a login, which members of 0.1.0 refuse without a leader."""
     async with Fleet(folder, 3, proxied=False) as fleet:
         fleet.sources = dict.fromkeys(fleet.numbers, old)
         await fleet.start()
@@ -427,7 +428,7 @@ async def examine_without_majority(folder: Path, old: Path) -> None:
 
 
 async def run(*arguments: object, source: Path | None = None) -> None:
-    """Runs Python with the programs of this release, or of the one in `source`."""
+    """Runs Python with the packages of the release in `source`, or with the current code if `source` is None."""
     environment = os.environ | ({} if source is None else releases.environment(source))
     program = await asyncio.create_subprocess_exec(
         sys.executable, "-P", *map(str, arguments), env=environment
@@ -436,7 +437,7 @@ async def run(*arguments: object, source: Path | None = None) -> None:
 
 
 async def reopen(folder: Path, old: Path) -> None:
-    """The data folder and the backup of an earlier release open whole. Then a backup carries the archive."""
+    """Checks that an earlier release's data folder and backup load fully, and that new backups have the archive."""
 
     async def content(client: aio.Client) -> list[aio.KeyValue]:
         return [kv async for kv in client.range_all("", prefix=True) if "probe" not in kv.name]
@@ -453,7 +454,7 @@ async def reopen(folder: Path, old: Path) -> None:
         await fill(fleet)
         for number in range(3):
             await client.put(DOCUMENT, str(number))
-            await client.put(f"/large/{number}", b"x" * 600_000)  # so that there is a snapshot
+            await client.put(f"/large/{number}", b"x" * 600_000)  # Large values cause a snapshot.
         expected = await content(client)
         await run(*save, folder / "old.backup", source=old)
         await fleet.stop(1)

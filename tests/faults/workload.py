@@ -37,7 +37,7 @@ PINNED_TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """A change that was reported to a client: at `revision`, `key` got `value`; None: it was deleted."""
+    """A change that was acknowledged to a client: `key` got `value` at `revision`. A value of None is a delete."""
 
     revision: int
     key: str
@@ -54,13 +54,13 @@ class Trace:
     counters: list[Operation[CounterInput, int]] = field(default_factory=list)
     effects: list[Effect] = field(default_factory=list)
     seen: list[tuple[str, str, int]] = field(default_factory=list)
-    """For reads that found a value: key, value, and the revision that wrote it."""
+    """The key, value and modification revision from each read that found a value."""
     refused: list[str] = field(default_factory=list)
     """Values whose writes certainly had no effect, according to the replies."""
     by_zookeeper: list[str] = field(default_factory=list)
     """Values that were acknowledged to ZooKeeper's clients."""
     by_consul: list[str] = field(default_factory=list)
-    """The same for Consul's clients."""
+    """Values that were acknowledged to Consul's clients."""
     tenures: list[Tenure] = field(default_factory=list)
     acknowledged: int = 0
     unknown: int = 0
@@ -91,8 +91,11 @@ class Worker:
         *,
         plain: bool,
     ) -> None:
-        """`plain`: writes are not numbered, so outcomes can stay unknown, and each read uses one random node, even if
-        this is down. Otherwise, the client works as for users."""
+        """Creates a client that behaves as it does for users, unless `plain` is set.
+
+        With `plain`, writes are not numbered, so their outcomes can stay unknown. Each read then goes to one random
+        node, even if that node is down.
+        """
         self.name = name
         self._prefix = prefix
         self._endpoints = endpoints
@@ -188,7 +191,7 @@ class Worker:
         return now_s
 
     async def _add(self, client: aio.Client, value: str) -> None:
-        """A key with a sequence number is used as a counter: the number is the previous count."""
+        """Increments a counter by creating a key with a sequence number. That number is the previous count."""
         trace, key = self._trace, f"{self._prefix}numbers/"
         called_s = time.monotonic()
         try:

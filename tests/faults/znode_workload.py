@@ -19,7 +19,7 @@ from tests.linearizability.history import Operation
 from tests.linearizability.models import Answer, Get, Put, Swap
 
 PREFIX = "/zk"
-"""The keys of znodes begin with it."""
+"""The prefix of the keys that store znodes."""
 UNANSWERED = (
     exceptions.ConnectionLoss,
     exceptions.SessionExpiredError,
@@ -64,7 +64,7 @@ class ZnodeWorker:
         )
 
     def _get(self, key: str, path: str, _: str) -> None:
-        """Only a read after `sync` is linearizable."""
+        """Reads a znode after a `sync`, without which the read would not be linearizable."""
         called_s = time.monotonic()
         with contextlib.suppress(*UNANSWERED):
             self._client.sync_async(path).get(timeout=TIMEOUT_S)

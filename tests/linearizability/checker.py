@@ -24,7 +24,7 @@ class Report:
     """The result of checking a history."""
 
     verdict: Verdict
-    """That of the worst key: not linearizable is worse than undecided."""
+    """The worst verdict of any key. NOT_LINEARIZABLE is worse than UNDECIDED."""
     configurations: int
     """Number of configurations examined, for all keys."""
     explanation: str = ""

@@ -23,7 +23,7 @@ class Operation(Generic[InputT, OutputT]):
     """Operations on different keys are independent."""
     input: InputT
     output: OutputT | None
-    """Meaningless without an end."""
+    """The result of the call. It is meaningless if `returned_s` is None."""
     called_s: float
     returned_s: float | None
 
@@ -50,7 +50,10 @@ History = list[Operation[InputT, OutputT]]
 def split_by_key(
     operations: Iterable[Operation[InputT, OutputT]],
 ) -> dict[str, History[InputT, OutputT]]:
-    """Returns the history of each key. All together are linearizable if and only if each is (Herlihy and Wing 1990)."""
+    """Returns the history of each key.
+
+    The whole history is linearizable if and only if the history of each key is (Herlihy and Wing 1990).
+    """
     found: dict[str, History[InputT, OutputT]] = {}
     for operation in operations:
         found.setdefault(operation.key, []).append(operation)

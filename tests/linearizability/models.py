@@ -1,4 +1,4 @@
-"""Objects without concurrency, which define the correct results."""
+"""Sequential specifications of objects, which define the correct results of operations."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OutputT = TypeVar("OutputT", contravariant=True)
 
 
 class Model(Protocol[StateT, InputT, OutputT]):
-    """An object without concurrency. Every method is pure; states can be compared and hashed."""
+    """The sequential specification of an object. Every method is pure, and states can be compared and hashed."""
 
     def start(self) -> StateT:
         """The state before the first operation."""
@@ -24,15 +24,18 @@ class Model(Protocol[StateT, InputT, OutputT]):
         ...
 
     def step(self, state: StateT, input: InputT, output: OutputT | None) -> tuple[StateT, ...]:
-        """The possible states after an operation with this result; none if the result is impossible."""
+        """Returns the possible states after an operation with this result, or () if the result is impossible."""
         ...
 
     def outcomes(self, state: StateT, input: InputT) -> tuple[StateT, ...]:
-        """The possible other states after an operation with an unknown result."""
+        """Returns the states, other than `state`, to which an operation with an unknown result may lead."""
         ...
 
     def needs(self, input: InputT) -> tuple[StateT, ...]:
-        """The only state besides `anything` in which an operation may change something, if there is just one."""
+        """Returns the only state, besides `anything`, in which the operation can have an effect.
+
+        Returns an empty tuple unless there is exactly one such state.
+        """
         ...
 
     def is_blind(self, input: InputT) -> bool:
@@ -40,11 +43,14 @@ class Model(Protocol[StateT, InputT, OutputT]):
         ...
 
     def required(self, input: InputT, output: OutputT | None) -> tuple[StateT, ...]:
-        """The only state besides `anything` in which an operation has this result, if there is just one."""
+        """Returns the only state, besides `anything`, in which the operation has this result.
+
+        Returns an empty tuple unless there is exactly one such state.
+        """
         ...
 
     def produced(self, input: InputT) -> tuple[StateT, ...]:
-        """All states to which an operation may change the object. Only needed if operations can require states."""
+        """Returns all states that the operation may lead to. It is only needed if `required` can return a state."""
         ...
 
     def only_reads(self, input: InputT, output: OutputT | None) -> bool:
@@ -84,7 +90,7 @@ class Delete:
 
 @dataclass(frozen=True, slots=True)
 class Swap:
-    """Write `value` if the current value is `expected` (None: no value); otherwise return the current one."""
+    """Write `value` if the current value is `expected`, or else return the current value. None stands for no value."""
 
     expected: str | None
     value: str
@@ -98,9 +104,9 @@ class Answer:
     """The result of an operation on a register."""
 
     value: str | None = None
-    """The previous value, for Get, Delete and a refused Swap; None: there was none."""
+    """The value that a Get, a Delete or a refused Swap found, or None if the register had no value."""
     done: bool = True
-    """For Swap: whether the current value was the expected one."""
+    """Whether a Swap found the expected value."""
 
 
 RegisterState = str | None | Anything

@@ -45,7 +45,7 @@ class Counterexample(Generic[StateT, InputT, OutputT]):
             for operation in known
             for state in model.required(operation.input, operation.output)
         }
-        # The others do not affect any result.
+        # Show an operation with an unknown outcome only if it can affect a known result.
         shown = [one for one in unknown if seen.intersection(model.produced(one.input))]
         began_s = min(operation.called_s for operation in self.operations)
         free = self.start == model.anything()
@@ -101,7 +101,7 @@ def narrow(
 
 
 def _first(holds: Callable[[int], bool], count: int) -> int:
-    """Returns the smallest number below `count` from which on `holds` is true, or `count`."""
+    """Returns the smallest number below `count` for which the monotonic predicate `holds` is true, or else `count`."""
     low, high = 0, count
     while low < high:
         middle = (low + high) // 2

@@ -91,7 +91,7 @@ def answers(input: RegisterInput) -> st.SearchStrategy[Answer]:
 
 @st.composite
 def any_history(draw: st.DrawFn) -> list[RegisterOperation]:
-    """Operations with unrelated times and results."""
+    """Draws a history in which times and results are chosen independently of each other."""
     found = []
     for i in range(draw(st.integers(1, OPERATIONS_MAX))):
         input = draw(INPUTS)
@@ -104,10 +104,9 @@ def any_history(draw: st.DrawFn) -> list[RegisterOperation]:
 
 @st.composite
 def true_history(draw: st.DrawFn, clients: int = 4, size: int = 30) -> list[RegisterOperation]:
-    """The results of clients that use a real register, which replies after a while, or never.
+    """Draws a history of clients that use a correct register, which replies after a while, or never.
 
-    Each client makes one call after the other. If it does not learn the outcome of a call, this may take effect much
-    later, or never.
+    Each client makes one call after the other. A call without a reply may take effect much later, or never.
     """
     planned: list[tuple[float, str, RegisterInput, float, float | None]] = []
     for client in range(clients):
@@ -138,7 +137,7 @@ def true_history(draw: st.DrawFn, clients: int = 4, size: int = 30) -> list[Regi
 
 @st.composite
 def altered(draw: st.DrawFn, history: list[RegisterOperation]) -> list[RegisterOperation]:
-    """The same history with one change: another result, or another time."""
+    """Returns `history` with the result or the end time of one operation drawn anew."""
     position = draw(st.integers(0, len(history) - 1))
     one = history[position]
     if one.known and draw(st.booleans()):

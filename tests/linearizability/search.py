@@ -4,17 +4,17 @@ The algorithm is that of Wing and Gong (1993), with the cache of Lowe (2017): no
 configuration consists of the operations that are already placed in the order, and the resulting state. These rules keep
 the number of configurations small:
 
-- Operations with a known outcome are sorted by their start. All before `base` are placed. Of the others, only those
-  concurrent with the one at `base` can be placed, so a short mask is enough to record them.
-- Operations with an unknown outcome have a separate mask. A configuration is skipped if another one differs from it
-  only by having placed fewer of them, because everything possible after the first is also possible after the second.
+- Operations with a known outcome are sorted by their start. All operations before the position `base` are placed. A
+  later operation can be placed only if it is concurrent with the operation at `base`, so a short mask records them.
+- Operations with an unknown outcome have a separate mask. A configuration A is skipped if a configuration B differs
+  from it only by having placed fewer of them, because everything that is possible after A is also possible after B.
 - Equal operations with an unknown outcome are placed in the order of their start. They only differ in how early they
   can be placed.
-- An operation that fits and changes nothing is placed at once, as this excludes no other order.
+- An operation whose result fits the state and that changes nothing is placed at once, as this excludes no other order.
 - A write whose value is never seen is placed as soon as possible, directly before another write.
-- The search does not leave a state for good while an operation that is not placed yet fits only there.
-- Operations with an unknown outcome are only placed directly before one with a known outcome that needs them: without
-  them it would not fit, or lead to another state. They are tried last, as most orders need none of them.
+- The search does not leave a state for good while an unplaced operation requires that state.
+- Operations with an unknown outcome are placed only directly before a known operation that would otherwise not fit, or
+  would lead to another state. They are tried last, as most orders need none of them.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ class Outcome:
 class _Configuration(Generic[StateT]):
     base: int
     window: int
-    """Bit i: known operation `base + i` is placed. Bit 0 is never set."""
+    """Bit i is set if the known operation `base + i` is placed. Bit 0 is never set."""
     used: int
-    """Bit i: operation i of those with an unknown outcome is placed."""
+    """Bit i is set if the i-th operation with an unknown outcome is placed."""
     state: StateT
 
 
@@ -118,7 +118,7 @@ class _Search(Generic[StateT, InputT, OutputT]):
         self._requiring: dict[StateT, list[int]] = {}
         self._producing: dict[StateT, list[int]] = {}
         self._blind_known: list[bool] = []
-        """By position: whether it always has the same result and leads to the same state."""
+        """Whether the known operation at each position is blind: its result and effect are the same in any state."""
         for position, (operation, _, _) in enumerate(self._known):
             required = model.required(operation.input, operation.output)
             for state in required:
@@ -134,10 +134,10 @@ class _Search(Generic[StateT, InputT, OutputT]):
             )
             for position, (operation, _, _) in enumerate(self._known)
         ]
-        """By position: whether, in addition, no other operation sees its effect."""
+        """Whether the known operation at each position is blind and has an effect that no other operation sees."""
 
     def _find_twins(self) -> list[int]:
-        """For each operation with an unknown outcome, the bit of the equal one to be placed before it; 0: none."""
+        """Returns, for each operation with an unknown outcome, the bit of the previous equal operation, or else 0."""
         latest: dict[InputT, int] = {}
         twins = []
         for i, operation in enumerate(self._open):
@@ -208,7 +208,7 @@ class _Search(Generic[StateT, InputT, OutputT]):
     def _is_missed(
         self, now: _Configuration[StateT], state: StateT, used: int, position: int | None
     ) -> bool:
-        """Whether another operation to be placed fits only into this state, which can't be reached again."""
+        """Whether leaving `state` is a dead end, because an unplaced operation requires it and none can restore it."""
         if not self._is_left(now, self._requiring.get(state, ()), position):
             return False
         if any(not used >> i & 1 for i in self._producing_open.get(state, ())):
@@ -226,7 +226,7 @@ class _Search(Generic[StateT, InputT, OutputT]):
         return False
 
     def _chains(self, now: _Configuration[StateT], end_s: float) -> Iterator[tuple[StateT, int]]:
-        """Yields states that operations with an unknown outcome can lead to, those that need the fewest first."""
+        """Yields the states that chains of operations with an unknown outcome can reach, shortest chains first."""
         reached: dict[StateT, list[int]] = {now.state: [now.used]}
         frontier = [(now.state, now.used)]
         while frontier:

@@ -1,4 +1,4 @@
-"""Checks by what clients were told that no lock had two holders."""
+"""Checks, from the replies that clients got, that no lock had two holders at once."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ class Tenure:
     lock: str
     holder: str
     fence: int
-    """The revision at which it acquired the lock."""
+    """The revision at which the client acquired the lock."""
     began_s: float
-    """When it was told so."""
+    """When the client learned that it had the lock."""
     ended_s: float
-    """When it first asked to give it up, or when the TTL that was last confirmed ran out."""
+    """When the client first asked to release the lock, or when the last confirmed TTL expired."""
 
 
 def two_holders(tenures: Iterable[Tenure]) -> Iterator[str]:
@@ -34,12 +34,12 @@ def two_holders(tenures: Iterable[Tenure]) -> Iterator[str]:
 
 
 def guarded_value(lock: str, fence: int, unique: str) -> str:
-    """Returns what a holder writes on the condition that it still has the lock."""
+    """Returns the value for a guarded write, which succeeds only while the writer still holds the lock."""
     return f"guarded {lock} {fence} {unique}"
 
 
 def late_guarded_writes(values: Iterable[str]) -> Iterator[str]:
-    """Yields the guarded writes that came after one of a later holder. `values`: all, in the order of history."""
+    """Yields the guarded writes that follow a later holder's write. `values` lists all written values in order."""
     highest: dict[str, int] = {}
     for value in values:
         if value.startswith("guarded "):

@@ -1,6 +1,7 @@
-"""One row for each gateway: how a client of it reads, follows and locks something whose value is 1, and later 2.
+"""One `Row` for each gateway, which reads, follows and locks through that gateway.
 
-A client uses one node only, so that it can't hide what that node does. What a gateway lacks is None.
+Each row observes a value that the test changes from 1 to 2. A client uses only one node, so that failover can't hide
+that node's behaviour. An operation that a gateway lacks is None.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from coordinator_client.pb import subtree_pb2, subtree_pb2_grpc
 from tests.clients.xds.wire import XdsStream
 
 TTL_S = 12
-"""Of locks. A busy machine must not end them."""
+"""The TTL of locks, which is long enough that they don't expire on a busy machine."""
 RETRY_S = 0.2
 REQUEST_S = 10.0
 
@@ -50,7 +51,7 @@ REFUSALS = (
     KazooTimeoutError,
     TimeoutError,
 )
-"""How clients report that a node does not serve them."""
+"""The exceptions with which clients report that a node does not serve them."""
 
 
 @dataclass(frozen=True)
@@ -62,14 +63,17 @@ class Answer:
 
 @dataclass
 class Scene:
-    """What rows share."""
+    """The nodes and resources that all rows share."""
 
     nodes: list[Node]
     http: aiohttp.ClientSession
     receiver_port: int
-    """Of a server for checks, webhooks and refresh requests. `/NAME` has status 200 while `values[NAME]` is 2."""
+    """The port of the server that receives health checks, webhooks and refresh requests.
+
+    The path `/NAME` returns status 200 while `values[NAME]` is 2.
+    """
     received: list[tuple[str, str]]
-    """Path and body of its POST requests."""
+    """The path and body of each POST request to the server at `receiver_port`."""
     backups: Path
     values: dict[str, int] = field(default_factory=dict)
     ttl_s: int = TTL_S
@@ -79,7 +83,11 @@ Holds = Callable[[], bool]
 
 
 class Row:
-    """`follow` yields values until its node ends it. `lock` yields whether the client still believes to hold it."""
+    """The operations of one gateway's client, and the guarantees that the client expects.
+
+    `follow` yields values until the node ends the stream. `lock` yields a function that tells whether the client still
+    believes that it holds the lock.
+    """
 
     read: Any = None
     follow: Any = None
@@ -87,20 +95,20 @@ class Row:
     linearizable = True
     """Whether a read may never be older than an acknowledged write."""
     asks_for_stale = False
-    """Whether its client accepts old data, so that every node must answer."""
+    """Whether the client accepts stale data, so that every node must answer."""
     serves_last_state = False
     """Whether a node that knows no leader answers from its last state."""
     marks = True
-    """Whether a stale node marks the last state within the seconds of a short break."""
+    """Whether a stale node marks its answers as stale within the few seconds of a short outage."""
     reconnects = False
-    """Whether a stale node ends its stream at once, as its client continues by itself, or learns that it is stale."""
+    """Whether a stale node ends the stream at once, because the client then reconnects or learns of the staleness."""
 
     def __init__(self, scene: Scene) -> None:
         self.scene = scene
         self.name = type(self).__name__.lower()
 
     async def write(self, node: Node, client: aio.Client, value: int) -> None:
-        """`client` is connected to the node. Must be idempotent."""
+        """Sets the row's value through `node`, to which `client` is connected. Overrides must be idempotent."""
         await client.put(f"/{self.name}", str(value))
 
     async def fetch(self, address: str, path: str, method: str = "GET", **more: Any) -> Any:
@@ -229,7 +237,7 @@ class Http(Row):
 
 
 class Dashboard(Row):
-    """Its page always loads, and it asks for stale data."""
+    """Reads like the dashboard, whose page must always load, and which accepts stale data."""
 
     asks_for_stale = reconnects = True
     linearizable = False
@@ -246,7 +254,7 @@ class Dashboard(Row):
 
 
 class Metrics(Row):
-    """The value is whether the node has applied the write."""
+    """Reads the metrics. The value is 2 once they show that the node has applied the write."""
 
     asks_for_stale = True
     linearizable = False
@@ -302,7 +310,7 @@ class Consul(Row):
 
     @asynccontextmanager
     async def lock(self, node: Node) -> AsyncIterator[Holds]:
-        """As `consul lock`, the holder stops when a blocking query fails or shows another holder."""
+        """Holds a lock like `consul lock`, which gives up when a blocking query fails or shows another holder."""
         address = node.gateways["consul"]
         wanted = {"TTL": f"{self.scene.ttl_s // 2}s", "LockDelay": "0s"}
         created, _ = await self.fetch(address, "/v1/session/create", "PUT", json=wanted)
@@ -442,7 +450,7 @@ class Spring(Row):
 
 
 class Refresh(Spring):
-    """The value is whether the program was told to refresh after the write, by whichever node."""
+    """The value is 2 once any node has sent the program a refresh request after the write."""
 
     linearizable = False
     told_before = math.inf
@@ -460,7 +468,7 @@ class Refresh(Spring):
 
 
 class Checks(Row):
-    """The value is whether the instance is healthy."""
+    """The value is 2 once the instance's health check passes."""
 
     linearizable = False
 
@@ -478,7 +486,10 @@ class Checks(Row):
 
 
 class Doctor(Row):
-    """Every node answers, and `test_troubles.py` checks the findings. The value is that of the node's own row."""
+    """Asks for the doctor's findings, which every node must return, and which `test_troubles.py` checks.
+
+    The value comes from a local read. It counts as marked if the node reports an outage and a trouble of its own.
+    """
 
     asks_for_stale, marks = True, False
     linearizable = False
@@ -491,7 +502,7 @@ class Doctor(Row):
 
 
 class Backups(Metrics):
-    """The value is whether a backup has the write, whichever node took it."""
+    """The value is 2 once a backup by any node contains the write."""
 
     marks = False
 
@@ -532,7 +543,7 @@ class DeadServices(Row):
 
 
 class Webhooks(Row):
-    """The value is the last one that was delivered, by whichever node."""
+    """The value is the last value that any node has delivered to the webhook."""
 
     linearizable = False
 
@@ -586,4 +597,4 @@ ROWS: dict[str, tuple[type[Row], ...]] = {
     "feature flags": (Flags,),
     "refresh": (Refresh,),
 }
-"""By the names in the host's list of gateways."""
+"""The rows of each gateway, keyed by its name in the server's list of gateways."""

@@ -1,4 +1,4 @@
-"""What can be wrong with a node. Each trouble lasts for the block of its `strike`."""
+"""The troubles that tests inflict on a node. Each lasts for the block of its context manager `strike`."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tests.faults.fleet import Fleet
 class Trouble:
     strike: Callable[[Fleet, int], AbstractAsyncContextManager[None]]
     cause: str
-    """What the doctor should say; empty: nothing is wrong afterwards."""
+    """The cause that the doctor should report, or an empty string if nothing is wrong afterwards."""
     ends_sessions: bool = True
     """Whether the sessions of the node's clients end, so that others get their locks."""
     leaderless: bool = False
-    """Whether the node can't know that the others go on."""
+    """Whether the node sees no leader, and so can't know that the other members continue without it."""
     hears: bool = False
-    """Whether it may still learn from the next leader that it is behind, and then keeps its last state to itself."""
+    """Whether the node may still learn from the next leader that it is behind, and then stop serving its last state."""
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""Pushes numbered changes to a receiver that has troubles, while nodes fail.
+"""Pushes numbered changes to a faulty receiver, while nodes fail.
 
 Each way of pushing is a subclass of `Way` in a test file of this folder, whose receiver does what the guide says. The
 variable `SEED` repeats the choices of a run, though not its timing.

@@ -1,4 +1,4 @@
-"""The base of the ways in which nodes send POST requests to a receiver."""
+"""The base class for each `Way` in which nodes push changes by POST requests."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ class HttpWay(Way):
 
     @contextmanager
     def answering(self, answer, requests: int):
-        """Uses `answer` for at least this number of requests. Its status 0 closes the connection."""
+        """Handles requests with `answer`, during the block and until it has got at least `requests` requests.
+
+        If `answer` returns the status 0, the connection is closed.
+        """
         bodies = []
         self.answer = lambda body: bodies.append(body) or answer(body)
         yield
