@@ -1,6 +1,7 @@
-"""Fuzzes a target with coverage: python -m tests.fuzz TARGET [SECONDS [FOLDER]]. With a file, repeats it: TARGET FILE.
+"""Usage: python -m tests.fuzz TARGET [SECONDS [FOLDER]] to fuzz a target, or TARGET FILE to replay a saved input.
 
-Inputs that fail are saved in FOLDER (.fuzz/TARGET), and the command that repeats them is printed.
+The fuzzing is guided by coverage. Inputs that fail are saved in FOLDER (by default .fuzz/TARGET), and the command that
+replays them is printed.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ USAGE = __doc__.partition("\n")[0]
 
 
 def load_targets(*, coverage: bool) -> dict[str, Target]:
-    """Imports the program. With `coverage`, it is instrumented."""
+    """Imports the targets, and returns them by name. With `coverage`, the code under test is instrumented."""
     if coverage:
         from tests.fuzz.instrumented import TARGETS
     else:
@@ -33,7 +34,7 @@ def replay(target: Target, file: Path) -> None:
 
 
 def fuzz(target: Target, seconds: int, folder: Path) -> None:
-    """Runs for so many seconds of CPU time, or until an input fails, and then ends the program."""
+    """Fuzzes for `seconds` of CPU time, or until an input fails, and then exits."""
     import atheris
 
     corpus = folder / "corpus"
@@ -42,7 +43,7 @@ def fuzz(target: Target, seconds: int, folder: Path) -> None:
         (corpus / f"seed-{number}").write_bytes(seed)
 
     def check(content: bytes) -> None:
-        # Not `-max_total_time`: a busy machine would search less.
+        # Limit the CPU time. With libFuzzer's `-max_total_time`, a busy machine would try fewer inputs.
         if time.process_time() > ends_at_s:
             print(f"{target.name}: no input failed in {seconds} s", flush=True)
             os._exit(0)

@@ -1,4 +1,4 @@
-"""Fuzz target: the configuration files of an agent, and Consul's policies, which are in the same languages."""
+"""Fuzz targets: an agent's configuration files and Consul's policies, both of which are HCL or JSON."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.fuzz.target import Target
 
 
 def check_file(content: bytes) -> None:
-    """A file is read, or refused with a message that names it."""
+    """Checks that a file is read, or refused with a message that names it."""
     with contextlib.suppress(ConfigError):
         config.load([files.parse("file", content, hcl=not content.startswith(b"{"))], Registry())
 
@@ -30,7 +30,7 @@ def seeds() -> list[bytes]:
 
 
 def check_policy(content: bytes) -> None:
-    """Rules become permissions, or are refused."""
+    """Checks that the rules of a policy are converted to permissions, or refused."""
     with contextlib.suppress(RequestError):
         policy = permissions_of(content.decode(errors="replace"), "/consul/")
         require_additive([policy, of_management("/consul/")])

@@ -25,10 +25,10 @@ _PATH = "/test.Service/Echo"
 
 
 def check_head(content: bytes) -> None:
-    """Parsed headers have a method, or a complete refusal."""
+    """Checks that parsing headers results in a route or in a complete error response."""
     parts = unpack(content)
     fields = list(zip(parts[::2], parts[1::2], strict=False))
-    # HTTP/2 refuses other names earlier; see below.
+    # Drop names that are not ASCII, because the HTTP/2 layer refuses them earlier (see `check_request`).
     fields = [(name, value) for name, value in fields if name.isascii()]
     head = RequestHeaders(fields, _ROUTES)
     if head.refusal is None:
@@ -43,7 +43,7 @@ def check_head(content: bytes) -> None:
 
 
 def check_request(content: bytes) -> None:
-    """Headers that HTTP/2 allows are translated to exactly one HTTP/1 request."""
+    """Checks that headers that HTTP/2 allows are translated to exactly one HTTP/1 request."""
     parts = unpack(content)
     try:
         block = FieldChecker().make_request(list(zip(parts[::2], parts[1::2], strict=False)))
@@ -63,7 +63,7 @@ def check_request(content: bytes) -> None:
 
 
 def check_messages(content: bytes) -> None:
-    """Split input gives the same messages, or the same error, as unsplit input. No message exceeds the limit."""
+    """Checks that splitting the input changes neither messages nor errors, and that no message exceeds the limit."""
     pieces = unpack(content)
     whole = _taken([b"".join(pieces)])
     assert _taken(pieces) == whole
@@ -83,7 +83,7 @@ def _taken(pieces: list[bytes]) -> tuple[list[bytes], str]:
 
 
 def check_opening(content: bytes) -> None:
-    """A detected protocol does not change as more bytes arrive, and is known soon."""
+    """Checks that the protocol is detected early, and that the result does not change as more bytes arrive."""
     kinds = [detect_protocol(content[:size]) for size in range(min(len(content), 40) + 1)]
     known = [kind for kind in kinds if kind is not ClientProtocol.UNKNOWN]
     assert len(set(known)) <= 1

@@ -15,7 +15,7 @@ DEFINITION = b'{"address": "10.0.0.7", "port": 80, "tags": ["a"], "metadata": {"
 
 
 def check_filter(content: bytes) -> None:
-    """An expression is refused, or it and its negation disagree."""
+    """Checks that an expression is refused, or gives the opposite result of its negation."""
     instance = parse_instance("web", "a", KeyValue(b"k", DEFINITION, 1, 1, 1, 0), PASSING)
     assert instance is not None
     entry, expression = entry_of(instance, None, "dc1"), content.decode(errors="replace")

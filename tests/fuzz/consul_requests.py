@@ -8,7 +8,7 @@ import re
 import socket
 import struct
 
-# Imported here, as that would count towards the time of the first input.
+# Import the gateway now, so that the import does not count towards the time limit of the first input.
 import coordinator.gateways.consul.gateway  # noqa: F401
 from coordinator.settings.core import Timing
 from tests.fuzz.target import LOOP, Target, pack, unpack
@@ -73,7 +73,7 @@ _SEEDS = [
 
 
 def _request(method: bytes, target: bytes, body: bytes) -> bytes:
-    """Bytes above 127 are sent as they are. No request waits for a change."""
+    """Builds an HTTP request. Bytes above 127 are not escaped, and `wait=1ms` keeps queries from blocking."""
     escaped = re.sub(rb"[\0- \x7f]", lambda found: b"%%%02x" % ord(found[0]), target)
     path, _, query = escaped.partition(b"?")
     method = method if method in (b"GET", b"DELETE", b"POST") else b"PUT"
@@ -86,7 +86,7 @@ async def _check(content: bytes) -> None:
     async with serving(timing=_PATIENT) as consul:
         await consul.put("agent/service/register", _WEB)
         reader, writer = await asyncio.open_connection("127.0.0.1", consul.port)
-        # It ends with a reset. Otherwise each input would block one of the tests' ports for a minute.
+        # Close the connection with a reset. Otherwise each input would keep a port in TIME_WAIT for a minute.
         connection = writer.get_extra_info("socket")
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         try:
@@ -100,7 +100,7 @@ async def _check(content: bytes) -> None:
 
 
 def check(content: bytes) -> None:
-    """Every request gets a reply that the gateway chose, and the catalog can be listed afterwards."""
+    """Checks that no request causes an unhandled error, and that the catalog can be listed afterwards."""
     LOOP.run(_check(content))
 
 

@@ -33,7 +33,7 @@ class _Settings:
 
 
 def check_document(content: bytes) -> None:
-    """A document gives a program settings, with and without a type, or is an error."""
+    """Checks that a document can be bound both to a dict and to a typed class, or raises InvalidDocument."""
     format = FORMATS[content[0] % len(FORMATS)] if content else FORMATS[0]
     entries = [(f"/config/a/default.{format}".encode(), content[1:])]
     try:

@@ -37,7 +37,7 @@ _CONTENTS = [REGULAR + b"a", REGULAR + b"b", REGULAR + b"c", NO_OP, REGULAR]
 
 @cache
 def _snapshots() -> list[tuple[int, int, bytes]]:
-    """(index, term, file) of the snapshots that a leader may send."""
+    """Returns the index, term and file content of each snapshot that a leader may send."""
     found = []
     for index, term in ((5, 2), (9, 3)):
         application = ToyApplication()
@@ -50,7 +50,7 @@ def _snapshots() -> list[tuple[int, int, bytes]]:
 
 
 class Interlocutor:
-    """Plays the other members as the input determines, and knows what the engine may commit."""
+    """Simulates the other members as the fuzzer's input dictates, and tracks what the engine may commit."""
 
     def __init__(self, stage: Stage, choices: Choices) -> None:
         self.stage = stage
@@ -63,7 +63,7 @@ class Interlocutor:
         self.matches: dict[int, int] = {}
         self.matches_term = 0
 
-    # Drawing.
+    # Generating messages from the input.
 
     def draw_term(self) -> int:
         present = self.stage.engine.status.term
@@ -106,12 +106,12 @@ class Interlocutor:
         flag = bool(byte & 1)
         term, index = self.draw_term(), self.draw_index()
         if byte == 255:
-            return codec.RemovalNotice()  # it ends everything, so it must be rare
+            return codec.RemovalNotice()  # This message stops the engine, so it must be rare.
         kind = self.choices.byte() % 18
         if kind < 5:
             previous, commit_index = index, self.draw_index()
             entry = self.stage.engine.replica.journal.entry(previous)
-            # A wrong term usually stops the engine, so one in sixteen is enough.
+            # A wrong term usually stops the engine, so only one in sixteen messages gets a random term.
             fits = entry is not None and byte % 16
             previous_term = entry.term if entry is not None and fits else self.draw_term()
             entries = self.draw_entries(term)
@@ -134,7 +134,7 @@ class Interlocutor:
         ]
         return self.draw_chunk() if flag and kind == 5 else rest[kind - 5]
 
-    # Playing.
+    # Running the steps.
 
     async def play(self) -> None:
         for _ in range(STEPS_MAX):
@@ -165,7 +165,7 @@ class Interlocutor:
         self.look()
 
     async def elect(self) -> None:
-        """The others send what makes this member the leader."""
+        """Makes the engine the leader, by sending it the votes of the other members."""
         engine = self.stage.engine
         engine.replica.core.shorten_election_timeout(0)
         await self.stage.settle()
@@ -179,7 +179,7 @@ class Interlocutor:
     # Checks.
 
     def note(self, member: int, message: Message) -> None:
-        """Records what this message allows, if the engine accepts it."""
+        """Records how far the engine may commit if it accepts this message."""
         status, journal = self.stage.engine.status, self.stage.engine.replica.journal
         match message:
             case codec.Append():
@@ -198,7 +198,7 @@ class Interlocutor:
                     self.allowed = max(self.allowed, message.index)
 
     def look(self) -> None:
-        """Checks what must be true at any time."""
+        """Checks the engine's invariants."""
         engine = self.stage.engine
         for failure in self.stage.failures:
             assert STOPS.search(str(failure)), f"it stopped: {failure!r} {failure.__cause__!r}"
@@ -213,7 +213,7 @@ class Interlocutor:
         for entry in journal.entries:
             if entry.index > status.commit_index:
                 break
-            # The entry of a snapshot represents all before it, with any content.
+            # The journal's first entry may stand for a snapshot, in which case its content can differ.
             known = self.committed.setdefault(entry.index, entry)
             assert known == entry or entry.index == journal.first_index, "a committed entry changed"
 
@@ -226,12 +226,12 @@ async def _check(content: bytes) -> None:
 
 
 def check_engine(content: bytes) -> None:
-    """For any sequence of messages: nothing is committed without permission, and no guarantee is violated silently."""
+    """Checks that no sequence of messages makes the engine commit too much, or silently violate a guarantee."""
     LOOP.run(_check(content))
 
 
 def seeds() -> list[bytes]:
-    """Scripts of some length. Their content does not matter."""
+    """Returns inputs that are long enough for several steps. Their exact content does not matter."""
     steps = [bytes([kind, 0]) for kind in (28, 12, 4)]
     follow = bytes([200, 0, 1, 18, 4, 0, 1, 2, 1, 2, 40, 41])
     acked = bytes([28, 0, 12, 0, 100, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0])

@@ -25,7 +25,7 @@ XML_REGISTRATION = b"""<?xml version="1.0" encoding="UTF-8"?>
 
 
 def check_registration(content: bytes) -> None:
-    """A registration is refused, or can be stored, read again, and written as XML."""
+    """Checks that a registration is refused, or can be stored, read again, and written as XML."""
     try:
         report = read_report(content, "WEB", 1)
     except RequestError:

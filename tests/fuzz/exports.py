@@ -20,9 +20,9 @@ from tests.unit.state.workload import PROLOGUE, bundle
 
 
 def check(content: bytes) -> None:
-    """A file is refused with a message, or all its items can be read, in order."""
+    """Checks that a file is refused with a message, or all its items can be read, in order."""
     if content.startswith(b"CSTATE"):
-        # With the right checksum, so that mutations reach the records.
+        # Add a valid header and checksum, so that the mutated bytes reach the parser of the records.
         content = zstandard.compress(struct.pack("<I", len(content)) + content)
         content = FILE_MAGIC + struct.pack("<HI", FORMAT_VERSION, 0) + content
         content += b"\xc0End" + hashlib.blake2b(content, digest_size=16).digest()

@@ -40,7 +40,7 @@ HEADER_SIZE_BYTES = len(segment_header(0, 1))
 SALT = int.from_bytes(b"salt", "little")
 FRAME_MAGIC = seal_frame(0, 1, b"")[:4]
 LAST_FRAME_SIZE_BYTES = len(seal_frame(0, 1, bytes(21 + 25)))
-"""An entry of 25 bytes, in a record."""
+"""The size of a frame with one record, which holds an entry of 25 bytes."""
 MEMBERS = member_set_of(make_peers(3), (7,))
 SLICES = [b"", b"text " * 100, bytes(range(256)) * 4, b"end"]
 
@@ -53,7 +53,7 @@ def _append(journal: Journal, term: int, *indexes: int) -> None:
 
 
 def _changes(journal: Journal) -> list[Callable[[], None]]:
-    """The changes of a journal, with one sync after each."""
+    """Returns functions that each make one change to `journal`. The caller syncs after each change."""
     return [
         lambda: _append(journal, 1, 1),
         lambda: journal.set_state(2, 3),
@@ -72,7 +72,7 @@ State = tuple[list[Entry], int, int]
 
 @cache
 def _written() -> tuple[dict[str, bytes], list[State]]:
-    """The files of a journal after several changes, and its content after each. They are the same in every run."""
+    """Returns a journal's files after several changes, and its content after each change. Both are deterministic."""
     disk = FaultDisk()
     journal = Journal(disk, SEGMENT_SIZE_BYTES)
     states: list[State] = [([], 0, 0)]
@@ -82,13 +82,13 @@ def _written() -> tuple[dict[str, bytes], list[State]]:
             sync = journal.start_sync()
         assert sync is not None
         sync.run()
-        journal.finish_sync(sync)  # unneeded files stay
+        journal.finish_sync(sync)  # Obsolete files are not deleted.
         states.append((list(journal.entries), journal.term, journal.vote))
     return {name: disk.read(name) for name in sorted(disk.names())}, states
 
 
 def _open(files: dict[str, bytes]) -> Journal | None:
-    """Opens a journal twice, and checks that the content is the same. None: it is damaged."""
+    """Opens a journal twice, and checks that the content is the same. Returns None if the journal is damaged."""
     disk = FaultDisk()
     for name, content in files.items():
         disk.append(name, content)
@@ -118,7 +118,7 @@ def _forged(changed: bytes, original: bytes) -> bool:
 
 
 def check_journal(content: bytes) -> None:
-    """One file of a journal was changed: DamageError, or the content after one of the steps.
+    """Checks that a journal with one modified file raises DamageError, or has a content that it once had.
 
     As long as the last frame exists, nothing before it may be missing.
     """
@@ -146,7 +146,7 @@ def journal_seeds() -> list[bytes]:
 
 
 def check_frame(content: bytes) -> None:
-    """Frames with valid checksums and any content: DamageError, or a journal that can be continued."""
+    """Checks that arbitrary frames with valid checksums raise DamageError, or give a journal that accepts writes."""
     header = segment_header(5, 1)
     frames = [seal_frame(5, number, part) for number, part in enumerate(unpack(content), 1)]
     journal = _open({segment_name(1): header + b"".join(frames)})
@@ -177,9 +177,9 @@ def _snapshot() -> bytes:
 
 
 def check_snapshot(content: bytes) -> None:
-    """A received file is either the original, or damaged, and then nothing of it is kept.
+    """Checks that a received snapshot is either intact, or found to be damaged and discarded completely.
 
-    The last byte determines whether the checksum is corrected.
+    The last byte of the input determines whether the checksum is corrected.
     """
     body, seal = content[:-1], content[-1:] != b"\x00"
     if seal:
@@ -202,7 +202,7 @@ def check_snapshot(content: bytes) -> None:
             assert len(piece) <= 64 << 20
             if len(pieces) > 100:
                 break
-    # A fuzzer that sees comparisons can forge checksums, but not find other content with the same one.
+    # A fuzzer that sees comparisons can forge a checksum, but can't find other content with the original checksum.
     if body[-20:] == _snapshot()[-20:]:
         assert (snapshot.index, pieces) == (9, SLICES)
 
@@ -253,7 +253,7 @@ def folder_ids_seeds() -> list[bytes]:
 
 
 def check_history(content: bytes) -> None:
-    """The record of the journal's end, stored log checksums, and notices: what is not valid is ignored."""
+    """Checks that invalid content is ignored in the file of the journal's end, in log checksums and in notices."""
     disk = FaultDisk()
     for name in (END, log_checksums.FILE):
         disk.append(name, content)
@@ -294,7 +294,7 @@ def member_set_seeds() -> list[bytes]:
 
 
 def bomb(size: int) -> bytes:
-    """A small snapshot file that contains `size` zeros as slices."""
+    """Returns a small snapshot file that decompresses to `size` zero bytes."""
     disk = FaultDisk()
     store = SnapshotStore(disk)
     pieces = (b"\0" * (1 << 20) for _ in range(size >> 20))
@@ -305,7 +305,7 @@ def bomb(size: int) -> bytes:
 
 
 def check_audit_line(content: bytes) -> None:
-    """Every readable entry can be sent to clients, and written again."""
+    """Checks that every readable entry can be sent to clients, and written again."""
     try:
         entry = decode_entry(content)
     except ValueError:

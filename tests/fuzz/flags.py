@@ -61,7 +61,7 @@ def _evaluate(flag: Flag) -> list[str | None]:
 
 
 def check_definition(content: bytes) -> None:
-    """A definition can be evaluated without an exception, with the same values after a round trip, or is an error."""
+    """Checks that a definition is refused, or evaluates to the same values before and after a round trip."""
     try:
         flag = read_flag("flag", content)
     except Fault:
@@ -70,7 +70,7 @@ def check_definition(content: bytes) -> None:
 
 
 def check_file(content: bytes) -> None:
-    """A file of flagd contains flags that can be written again, or is an error."""
+    """Checks that a file of flagd is refused, or that its flags keep their values in a round trip."""
     try:
         definitions = read_flagd(content).flags
     except Fault:

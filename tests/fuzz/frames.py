@@ -61,7 +61,7 @@ _PAYLOADS = [encode_frame(message)[HEADER.size :] for message in MESSAGES]
 
 
 def check_message(content: bytes) -> None:
-    """Decoded messages can be encoded again without a change. Everything else is a CodecError."""
+    """Checks that a payload raises CodecError, or decodes to a message that survives a round trip."""
     try:
         message = decode_payload(content, zlib.crc32(content))
     except CodecError:
@@ -100,7 +100,7 @@ class Wire(asyncio.Transport):
 
 
 async def receive(stream: bytes, sizes: list[int], *, dialed: bool, known: bool) -> object:
-    """Returns what a member receives from a stream that is split into these sizes; the last one is repeated."""
+    """Returns what a member receives if `stream` arrives in pieces of these sizes. The last size is repeated."""
     listener = NotedListener()
     transport = TcpTransport(
         make_settings(PEERS, 1, frame_size_bytes_max=FRAME_SIZE_BYTES_MAX), listener
@@ -132,7 +132,7 @@ async def _check_stream(content: bytes) -> None:
     sizes = list(choices.bytes(4)) or [1]
     rest = choices.bytes(choices.left)
     if flags & 4:
-        # Frames with valid headers, so that errors are in their content.
+        # Give the frames valid headers, so that any errors are in their content.
         parts = unpack(rest)
         stream = b"".join(HEADER.pack(len(part), zlib.crc32(part)) + part for part in parts)
     else:
@@ -143,7 +143,7 @@ async def _check_stream(content: bytes) -> None:
 
 
 def check_stream(content: bytes) -> None:
-    """However the stream is split, there are the same messages, or the connection is closed."""
+    """Checks that a stream gives the same messages, or closes the connection, however it is split."""
     LOOP.run(_check_stream(content))
 
 
@@ -173,7 +173,7 @@ async def _check_handshake(content: bytes) -> None:
 
 
 def check_handshake(content: bytes) -> None:
-    """A client without a certificate is not accepted, whatever its handshake contains."""
+    """Checks that a client without a certificate is not accepted, whatever its handshake contains."""
     LOOP.run(_check_handshake(content))
 
 

@@ -83,7 +83,8 @@ async def _check(content: bytes) -> None:
             transport=mock.Mock(get_extra_info=lambda name, default=None: default),
         )
         if name:
-            # As aiohttp decodes them, which `make_mocked_request` can't encode again.
+            # Decode the header as aiohttp does, and set it directly, because `make_mocked_request` can't encode such a
+            # value.
             fields = {name.decode("latin-1"): value.decode(errors="surrogateescape")}
             request._headers = CIMultiDictProxy(CIMultiDict(fields))
         answering = asyncio.ensure_future(route.handler(request))
@@ -101,7 +102,7 @@ async def _check(content: bytes) -> None:
 
 
 def check(content: bytes) -> None:
-    """Every request gets a reply, or an error that explains the mistake."""
+    """Checks that every request gets a reply, or an error that explains the mistake."""
     LOOP.run(_check(content))
 
 

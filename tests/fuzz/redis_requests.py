@@ -10,7 +10,7 @@ STRING_SIZE_BYTES_MAX = 200
 
 
 def check_requests(content: bytes) -> None:
-    """Requests don't depend on how the input is split, and little invalid input is buffered."""
+    """Checks that parsing doesn't depend on how the input is split, and that little invalid input is buffered."""
     choices = Choices(content)
     trusted = bool(choices.byte() % 2)
     pieces = split(choices.bytes(choices.left), b"")

@@ -55,7 +55,7 @@ _SETTINGS = [
 
 
 def check_key(content: bytes) -> None:
-    """A key and a value: a valid instance, a known state, or nothing."""
+    """Checks that any key and value are parsed to a valid instance or a known state, or are ignored."""
     key, value = [*unpack(content), b"", b""][:2]
     parts, check = split_key(key), split_check_key(key)
     assert parts is None or b"/".join((b"/services", *(p.encode() for p in parts if p))) == key
@@ -75,7 +75,7 @@ def check_key(content: bytes) -> None:
 
 
 def check_settings(content: bytes) -> None:
-    """Settings of a service: the same proxies for the server and for clients, within the limit."""
+    """Checks that server and client read the same proxies from a service's settings, and at most PROXIES_MAX."""
     ours = parse_settings("pay", KeyValue(b"/services/pay/settings", content, 5, 7, 1, 0)).proxies
     kv = ClientKeyValue(b"/services/pay/settings", content, 5, 7, 1)
     theirs = service_settings.read_proxies("pay", kv)
@@ -85,7 +85,7 @@ def check_settings(content: bytes) -> None:
 
 
 def check_stored_view(content: bytes) -> None:
-    """A file with a stored view: keys of the service, or it is ignored."""
+    """Checks that the file of a stored view is rejected as unusable, or survives a round trip and can be applied."""
     try:
         stored = stored_views.decode("pay", content)
     except stored_views.Unusable:
@@ -122,7 +122,7 @@ _NAMES = [
 
 
 def check_packet(content: bytes) -> None:
-    """A packet gets a valid answer that fits, is forwarded, or is ignored."""
+    """Checks that a DNS packet gets a valid answer within the size limit, is forwarded, or is ignored."""
     for answer, most in (
         (_RESPONDER.answer_datagram(content, CLIENT, 0.0), 1232),
         (_RESPONDER.answer_message(content), 65_535),
@@ -137,7 +137,7 @@ def check_packet(content: bytes) -> None:
 
 
 def check_resolver(content: bytes) -> None:
-    """The reply of a resolver is a valid answer to the query, or is ignored."""
+    """Checks that the reply of a resolver is a valid answer to the query, or is ignored."""
     packet = query("example.com.", "A").to_wire()
     if is_reply(content, packet, read_query(packet)):
         assert content[:2] == packet[:2] and content[2] & 0x80

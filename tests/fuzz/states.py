@@ -50,7 +50,7 @@ def _machine() -> StateMachine:
 
 
 def _look_at(machine: StateMachine) -> None:
-    """Memory matches the digest, and another machine gets the same state from a snapshot."""
+    """Checks that the state matches its digest, and that restoring its snapshot gives the same state."""
     finding = machine.scrub().step(1_000_000)
     assert finding is not None
     assert not finding.damaged
@@ -60,10 +60,10 @@ def _look_at(machine: StateMachine) -> None:
 
 
 def check_entries(content: bytes) -> None:
-    """Entries with any content: two machines apply them without an exception, with the same state, which can be
-    restored.
+    """Checks that two state machines apply arbitrary entries without an exception, and reach the same state.
 
-    The first byte determines whether the parts are whole entries, proposals of one entry, or commands of one.
+    That state must be restorable from a snapshot. The first byte of the input determines whether its parts are whole
+    entries, the proposals of one entry, or the commands of one entry.
     """
     choices = Choices(content)
     level = choices.byte() % 3
@@ -105,7 +105,7 @@ def entry_seeds() -> list[bytes]:
 
 
 def check_stream(content: bytes) -> None:
-    """A snapshot is refused, or gives a state that stays the same after a round trip.
+    """Checks that a snapshot is refused, or gives a state that stays the same after a round trip.
 
     The first byte determines whether the frames that follow get a valid beginning and valid lengths.
     """
@@ -171,7 +171,7 @@ async def _check_messages(content: bytes) -> None:
 
 
 def check_messages(content: bytes) -> None:
-    """Messages of another member, with any content."""
+    """Checks that the members keep working with equal states after arbitrary messages from another member."""
     LOOP.run(_check_messages(content))
 
 

@@ -43,16 +43,16 @@ class Choices:
 
     @property
     def left(self) -> int:
-        """The bytes that were not used yet."""
+        """The number of bytes that have not been used yet."""
         return len(self._content) - self._position
 
     def byte(self) -> int:
-        """Returns the next byte; 0 at the end."""
+        """Returns the next byte, or 0 if the input is used up."""
         found = self.bytes(1)
         return found[0] if found else 0
 
     def bytes(self, size: int) -> bytes:
-        """Returns the next bytes; fewer at the end."""
+        """Returns the next `size` bytes, or fewer if the input ends."""
         found = self._content[self._position : self._position + size]
         self._position += size
         return found
@@ -67,7 +67,7 @@ def pack(parts: Sequence[bytes]) -> bytes:
 
 
 def unpack(content: bytes) -> list[bytes]:
-    """Splits a byte string that may have any content."""
+    """Reverses `pack`, and accepts arbitrary input."""
     choices, parts = Choices(content), []
     while choices.left > 0:
         parts.append(choices.bytes(int.from_bytes(choices.bytes(2), "big")))
@@ -75,7 +75,7 @@ def unpack(content: bytes) -> list[bytes]:
 
 
 def mutated(seeds: Sequence[bytes]) -> st.SearchStrategy[bytes]:
-    """Valid inputs with flipped bits and with pieces that are removed, repeated or inserted; and random bytes."""
+    """Returns a strategy for random bytes, and for seeds with flipped bits or cut, repeated or inserted pieces."""
     positions = st.integers(0, max(map(len, seeds), default=0))
     pieces = st.binary(max_size=12) | st.sampled_from(
         [

@@ -1,4 +1,4 @@
-"""Fuzz target: the pause that the target of a webhook asks for."""
+"""Fuzz target: the Retry-After header in the response to a webhook."""
 
 from __future__ import annotations
 

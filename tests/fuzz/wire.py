@@ -17,7 +17,7 @@ PIECES_MAX = 50
 
 
 def check_conversation(content: bytes) -> None:
-    """Events and output don't depend on how the input is split, and the connection's limits hold."""
+    """Checks that events and output don't depend on how the input is split, and the connection's limits hold."""
     pieces = split(content, PREFACE + settings([]))
     assert play(pieces) == play([b"".join(pieces)])
     connection = make()
@@ -30,7 +30,7 @@ def check_conversation(content: bytes) -> None:
 
 
 def check_responses(content: bytes) -> None:
-    """The same for a client that has sent requests, and reads what a server sends."""
+    """Like `check_conversation`, for a client that has sent requests and reads the server's responses."""
     pieces = split(content, settings([]))
     assert play(pieces, make_asking) == play([b"".join(pieces)], make_asking)
     connection = make_asking()
@@ -44,7 +44,7 @@ def check_responses(content: bytes) -> None:
 
 
 def split(content: bytes, opening: bytes) -> list[bytes]:
-    """Splits `opening` and the rest of the content into pieces, whose sizes come from its first bytes."""
+    """Splits `opening + content[4:]` into pieces. The first four bytes of `content` determine their sizes."""
     choices = Choices(content)
     sizes = choices.bytes(4)
     stream = opening + choices.bytes(choices.left)
@@ -109,7 +109,7 @@ def decode(decoder: Decoder, block: bytes) -> list[Field] | str:
 
 
 def check_blocks(content: bytes) -> None:
-    """Blocks decode to the same fields as with the package `hpack`, with the same dynamic table."""
+    """Checks that blocks decode to the same fields as with the package `hpack`, with the same dynamic table."""
     decoder, witness = Decoder(LIST_SIZE_BYTES_MAX), hpack.Decoder(LIST_SIZE_BYTES_MAX)
     for block in unpack(content):
         found = decode(decoder, block)

@@ -17,7 +17,7 @@ FRAME_SIZE_BYTES_MAX = 300
 
 
 def check_requests(content: bytes) -> None:
-    """Requests don't depend on how the input is split, and no more than a frame is buffered."""
+    """Checks that parsing doesn't depend on how the input is split, and that at most one frame is buffered."""
     choices = Choices(content)
     pieces = split(choices.bytes(choices.left), b"")
     assert read(pieces) == read([b"".join(pieces)])
@@ -61,7 +61,7 @@ def seeds() -> list[bytes]:
 
 
 def check_jaas(content: bytes) -> None:
-    """A JAAS file has passwords, or is refused."""
+    """Checks that a JAAS file has passwords, or is refused."""
     with tempfile.NamedTemporaryFile() as file, contextlib.suppress(ConfigError):
         file.write(content)
         file.flush()

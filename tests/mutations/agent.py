@@ -1,4 +1,4 @@
-"""Mutations: an agent stands for its host, keeps users apart, and applies no write twice."""
+"""Mutations of how an agent represents its host, keeps users apart, and avoids applying a write twice."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.mutations.mutation import Mutation
 
 
 def of(name: str, file: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/<file>.py`. `test`: one in tests/unit/agent/."""
+    """Returns a mutation of `coordinator/<file>.py`. `test` names the test in tests/unit/agent/ that detects it."""
     return Mutation(f"agent-{name}", f"coordinator/{file}.py", old, new, f"tests/unit/agent/{test}")
 
 

@@ -1,4 +1,4 @@
-"""Mutations: programs get the settings that their documents say."""
+"""Mutations of how programs get their settings from configuration documents."""
 
 from __future__ import annotations
 

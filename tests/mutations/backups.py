@@ -1,4 +1,4 @@
-"""Mutations: a backup is whole and current, harms neither older ones nor the node, and makes nobody root."""
+"""Mutations that make a backup invalid or outdated, harm other backups or the node, or widen the backup role."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ ROLE = "tests/unit/access/test_backup_role.py"
 
 
 def of_backups(name: str, module: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/features/backups/<module>.py`, noticed by the test of this name."""
+    """Returns a mutation of `coordinator/features/backups/<module>.py` that `test_<test>.py` must detect."""
     file = f"coordinator/features/backups/{module}.py"
     return Mutation(name, file, old, new, f"tests/unit/features/backups/test_{test}.py")
 

@@ -1,4 +1,4 @@
-"""Breakages of the bridge to Consul and Eureka."""
+"""Mutations of the bridge to Consul and Eureka."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutations: the work on one user's content delays no other user."""
+"""Mutations that let the work on one user's content delay other users."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of channels: their order, their limits, and that they stay out of Raft's way."""
+"""Mutations of channels: the order of messages, their limits, and the priority of Raft's traffic."""
 
 from __future__ import annotations
 

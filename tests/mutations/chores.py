@@ -1,4 +1,4 @@
-"""Breakages of `coordctl du`, `edit`, `del` and `undo`."""
+"""Mutations of `coordctl du`, `edit`, `del` and `undo`."""
 
 from __future__ import annotations
 

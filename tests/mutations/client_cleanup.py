@@ -1,4 +1,4 @@
-"""Mutations of how the client gives back what it holds, and calls the program."""
+"""Mutations of how the client releases its resources and runs the program's callbacks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutations: no single wall clock is trusted, and the time of the state recovers."""
+"""Mutations that make the cluster trust a single wall clock, or keep the state's time from recovering."""
 
 from __future__ import annotations
 

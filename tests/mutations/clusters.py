@@ -1,4 +1,4 @@
-"""Mutations: a tool checks which cluster it deals with."""
+"""Mutations of the checks with which tools verify that they work on the intended cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of Consul's API: its locks and sessions, its transactions, its blocking queries, and its rights."""
+"""Mutations of Consul's API: its locks and sessions, its transactions, its blocking queries, and its rights."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from tests.mutations.mutation import Mutation
 
 
 def of(name: str, file: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/<file>.py`. `test`: a file of the gateway's tests, and a test in it."""
+    """Returns a mutation of `coordinator/<file>.py`.
+
+    `test` names a test module of the gateway and a function in it, separated by a space and without `test_`.
+    """
     module, function = test.split()
     tests = f"tests/unit/gateways/consul/test_{module}.py::test_{function}"
     return Mutation(f"consul-{name}", f"coordinator/{file}.py", old, new, tests)

@@ -1,4 +1,4 @@
-"""Breakages of Eureka's API: its deltas, its overrides, its parser, and what users may see."""
+"""Mutations of Eureka's API: its deltas, its overrides, its parser, and what users may see."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutations: users stay on their side, and mistakes in definitions and races change no flag."""
+"""Mutations that move users between the variants of a flag, or let invalid definitions or races change a flag."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ TESTS = "tests/unit/features/flags"
 
 
 def of_flags(name: str, module: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/features/flags/<module>.py`, noticed by the test of this name."""
+    """Returns a mutation of `coordinator/features/flags/<module>.py` that `test_<test>.py` must detect."""
     return Mutation(
         name, f"coordinator/features/flags/{module}.py", old, new, f"{TESTS}/test_{test}.py"
     )

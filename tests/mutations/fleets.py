@@ -1,4 +1,4 @@
-"""Mistakes that cost an overloaded fleet its sessions."""
+"""Mutations that make a large fleet of clients lose its sessions under overload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of what the host does for every gateway."""
+"""Mutations of the code in `coordinator/server/` that hosts the gateways."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of imports: what they delete, what they lose, and what they report."""
+"""Mutations that make imports delete or lose data, or report wrong results."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from tests.mutations.mutation import Mutation
 
 
 def of(name: str, module: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of a module of `coordinator/tools/migration/`. `test`: a file of its tests, and a test in it."""
+    """Returns a mutation of `coordinator/tools/migration/<module>.py`.
+
+    `test` names a test module of that package and a function in it, separated by a space and without `test_`.
+    """
     file, function = test.split()
     tests = f"tests/unit/tools/migration/test_{file}.py::test_{function}"
     return Mutation(f"import-{name}", f"coordinator/tools/migration/{module}.py", old, new, tests)

@@ -1,4 +1,4 @@
-"""Breakages of what the data tools do with locks, records and definitions."""
+"""Mutations of how the data tools treat special keys: locks, records and definitions."""
 
 from __future__ import annotations
 

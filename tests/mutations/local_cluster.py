@@ -1,4 +1,4 @@
-"""Mutations: the local cluster finds its own nodes, and no other processes."""
+"""Mutations of how the local cluster tells its own nodes from other processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutations: a command that changes a machine checks first, and changes all or nothing."""
+"""Mutations that make a setup command skip its checks, or leave a machine partly changed."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.mutations.mutation import Mutation
 
 
 def of_setup(name: str, module: str, old: str, new: str, test: str = "systemd") -> Mutation:
-    """A mutation of `coordinator/tools/setup/<module>.py`, noticed by the test of this name."""
+    """Returns a mutation of `coordinator/tools/setup/<module>.py` that `test_<test>.py` must detect."""
     file = f"coordinator/tools/setup/{module}.py"
     return Mutation(name, file, old, new, f"tests/unit/tools/setup/test_{test}.py")
 

@@ -53,7 +53,7 @@ def copy_checkout(folder: Path) -> None:
 
 def run_mutated(mutation: Mutation, folder: Path) -> str | None:
     """Runs the tests against a copy with one mutation. Returns what is wrong if they did not detect it."""
-    # The quick tests detect most mutations.
+    # Run the quick tests first, because they detect most mutations.
     for marks in ("not ci", "ci"):
         try:
             result = _run_tests(mutation, folder, marks)
@@ -83,7 +83,8 @@ def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.Compl
     original = path.read_text(encoding="utf-8")
     modified_s = path.stat().st_mtime
     path.write_text(original.replace(mutation.old, mutation.new), encoding="utf-8")
-    # Python uses a cached module if its source has the same size and time in seconds, so each mutation gets its own.
+    # Python reuses cached bytecode if the source has the same size and modification time in seconds. So each mutation
+    # gets a different modification time.
     mutated_s = modified_s - next(_ages_s)
     os.utime(path, (mutated_s, mutated_s))
     command = [sys.executable, "-m", "pytest", "-q", "-x", "--timeout=30", "--tb=line"]
@@ -91,7 +92,8 @@ def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.Compl
     command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", marks, *mutation.tests.split()]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
-    # The environment's packages are those of the repository, also for the processes that a test starts.
+    # The virtual environment points to the repository. PYTHONPATH makes the tests, and the processes that they start,
+    # import the mutated copy instead.
     environment["PYTHONPATH"] = f"{folder}{os.pathsep}{folder / 'client'}"
     try:
         return subprocess.run(
@@ -113,12 +115,12 @@ def of_consensus(name: str, module: str, old: str, new: str, *tests: str) -> Mut
 
 
 def of_node(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
-    """The same for `coordinator/node/`."""
+    """Like `of_consensus`, for `coordinator/node/`."""
     return _in_package("node", name, module, old, new, tests)
 
 
 def of_state(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
-    """The same for `coordinator/state/`."""
+    """Like `of_consensus`, for `coordinator/state/`."""
     return _in_package("state", name, module, old, new, tests)
 
 

@@ -1,4 +1,4 @@
-"""Breakages of the plans of `undo`, `import`, `cp` and `mv`."""
+"""Mutations of the plans of `undo`, `import`, `cp` and `mv`."""
 
 from __future__ import annotations
 

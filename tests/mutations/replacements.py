@@ -1,4 +1,4 @@
-"""Breakages that show clients the middle of a change of rights."""
+"""Mutations that let clients see a change of rights that is only partly applied."""
 
 from __future__ import annotations
 

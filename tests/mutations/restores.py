@@ -1,4 +1,4 @@
-"""Mutations: after a restore, no client goes on as before, and revisions grow."""
+"""Mutations that let clients overlook a restore, or let revisions go backwards after it."""
 
 from __future__ import annotations
 

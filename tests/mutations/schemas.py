@@ -1,4 +1,4 @@
-"""Mutations: documents are checked against their schemas."""
+"""Mutations of the validation of documents against their schemas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of fair shares and quotas."""
+"""Mutations of fair shares and quotas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of what keeps clients through a short break, and of what ends that in time."""
+"""Mutations of how nodes keep their clients through a short outage, and let them go when it lasts too long."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Breakages of what keeps a sick member from being worse than a dead one."""
+"""Mutations of the safeguards that keep a malfunctioning member from doing more harm than a dead member."""
 
 from __future__ import annotations
 

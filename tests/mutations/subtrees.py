@@ -1,4 +1,4 @@
-"""Breakages of copying, moving, exporting and importing keys."""
+"""Mutations of copying, moving, exporting and importing keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutations: one team can't reach another through the catalog."""
+"""Mutations of the isolation between teams in the catalog of services."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.mutations.mutation import Mutation
 
 
 def of(name: str, file: str, old: str, new: str, test: str) -> Mutation:
-    """A mutation of `coordinator/<file>.py`. `test`: one in test_ownership.py."""
+    """Returns a mutation of `coordinator/<file>.py`. `test` names the test in test_ownership.py that detects it."""
     tests = f"tests/unit/access/test_ownership.py::test_{test}"
     return Mutation(f"teams-{name}", f"coordinator/{file}.py", old, new, tests)
 

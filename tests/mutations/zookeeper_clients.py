@@ -1,4 +1,4 @@
-"""Breakages of the ZooKeeper gateway: order, sessions, watches and access."""
+"""Mutations of the ZooKeeper gateway: order, sessions, watches and access."""
 
 from __future__ import annotations
 
