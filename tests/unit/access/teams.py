@@ -52,7 +52,10 @@ HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("se
 
 
 class Teams:
-    """Both teams may register `consul-nodes` and find all services. `agent` owns the machine `db1`."""
+    """The shared member, and clients for its interfaces.
+
+    Both teams may register the service `consul-nodes` and find all services. The user `agent` owns the machine `db1`.
+    """
 
     gateways, consul_prefix = GATEWAYS, "/"
 
@@ -113,7 +116,10 @@ class Teams:
         return tokens.issue(self.node.state.accounts, user, 3_600_000)
 
     def request(self, user: str, method: str, path: str, body: Any = None, **headers: str) -> Any:
-        """Paths below `/v1/` are Consul's. The request comes from HERE, unless a header says otherwise."""
+        """Sends an HTTP request as `user`. Paths below `/v1/` go to the Consul gateway.
+
+        The request claims to come from the address HERE, unless `headers` overrides X-Forwarded-For.
+        """
         port = self.consul_port if path.startswith("/v1/") else self.hosted.port
         headers = {"Accept": "application/json", "X_Forwarded_For": HERE} | headers
         named = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -140,7 +146,7 @@ class Teams:
         return (await self.do("reader", "GET", path)).json
 
     async def put(self, user: str, key: str | bytes, value: Any, session: int = 0) -> None:
-        """Writes a key, as every interface does in the end."""
+        """Writes a key as `user`, directly through the access layer that all interfaces use."""
         data = value if isinstance(value, bytes) else json.dumps(value).encode()
         put = commands.Put(key if isinstance(key, bytes) else key.encode(), data, session)
         await self.hosted.access.node_of(user).propose(commands.Write(put), soon())
@@ -169,7 +175,7 @@ class Teams:
 
 @contextlib.asynccontextmanager
 async def sharing(version: int = VERSION, *more: str) -> AsyncIterator[Teams]:
-    """`more`: the names of further gateways to run."""
+    """Runs the shared member during the block. `more` names additional gateways to run."""
     async with (
         Bus("a", version=version, holding="a" * (version < VERSION)) as bus,
         running(Teams(bus, more)) as teams,

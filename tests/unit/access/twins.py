@@ -48,26 +48,26 @@ from tests.unit.access.user_requests import ANNS, BOBS, FOLDERS, KEYS, SERVICES,
 
 USER = "ann"
 TOTALS = {
-    # Of the whole store: for monitoring, open to everyone.
+    # These totals cover the whole store. They serve monitoring, and every user may see them.
     *("key_count", "state_size_bytes", "history_size_bytes", "dbSize", "dbSizeInUse"),
 }
 NO_STATE = {
-    # Differ between two clusters with the same state.
+    # These fields differ even between two clusters with the same state.
     *("cluster_id", "time_ms", "uptime_s", "disk_free_bytes", "TTL"),
     *("time", "registered", "state_set", "page_token"),
     *("commit_index", "applied_index", "raftIndex", "raftAppliedIndex"),
 }
 
 Seen = Any
-"""What the user sees, made of dicts, lists and tuples."""
+"""A reply as the user sees it, converted to dicts, lists and tuples."""
 
 
 class Leak(AssertionError):
-    """The user sees something that depends on other keys."""
+    """The user sees something that depends on keys that the user may not read."""
 
 
 def seen(message: Any) -> Seen:
-    """Returns the content of a message, without what may differ."""
+    """Returns the content of a message, without the fields that may differ between the two members."""
     return _without(MessageToDict(message, preserving_proto_field_name=True))
 
 
@@ -78,7 +78,7 @@ def _without(found: Any) -> Any:
 
 
 def random_permissions(chance: random.Random) -> list[Permission]:
-    """Returns what the user may do: something, but not everything."""
+    """Returns random permissions that give the user access to some keys, but not to all."""
     found = []
     for _ in range(chance.randint(1, 4)):
         folder = chance.choice(FOLDERS + SERVICES)
@@ -88,7 +88,7 @@ def random_permissions(chance: random.Random) -> list[Permission]:
                 *[(folder, prefix_end(folder))] * 2,
                 (low, high),
                 (low, None),
-                # The shared configuration and that of web.
+                # This range covers the shared configuration and the configuration of the application `web`.
                 (b"/config/a", b"/config/x"),
             ]
         )
@@ -113,7 +113,7 @@ class Twin:
         self._dns = Responder(zone, ServerInfo(1232), ResponseRateLimit(1000))
 
     async def call(self, method: str, request: Any) -> Seen:
-        """Returns the reply to a call, the first one of a stream, or the error."""
+        """Calls a gRPC method. Returns its reply (the first reply, for a stream) or its error."""
         kind = self._methods[method]
         channel, metadata = self.gated.channel, self.gated.metadata(USER)
         codecs = (lambda message: message.SerializeToString(), kind.response.FromString)
@@ -132,7 +132,7 @@ class Twin:
             return error.code().name, error.details(), sorted(error.trailing_metadata() or ())
 
     async def call_json(self, method: str, request: Any) -> Seen:
-        """Calls a method of etcd's API over HTTP, unless it is a stream."""
+        """Calls a method of etcd's API as JSON over HTTP. A streaming method is called over gRPC instead."""
         if not isinstance(self._methods[method], Unary):
             return await self.call(method, request)
         service, _, name = method.partition("/")
@@ -145,7 +145,7 @@ class Twin:
             return reply.status, _without(await reply.json())
 
     async def call_rest(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Seen:
-        """Sends a request of the HTTP API, or of an interface for other programs beside it."""
+        """Sends a request to the HTTP API, or to the Spring or OFREP interface on the same port."""
         ((_, token),) = self.gated.metadata(USER)
         prefix = "" if path.startswith(("/spring/", "/ofrep/")) else "/api/v1"
         url = yarl.URL(f"{self._web._base_url}{prefix}{path}", encoded=True)
@@ -174,7 +174,7 @@ class Twin:
         await catalog.reach(self.gated.node.state.revision, now + 5)
         reply = self._dns.answer_message(dns.message.make_query(name, type, id=1).to_wire())
         assert isinstance(reply, bytes)
-        # Their order is random.
+        # Sort the records, because their order is random.
         return sorted(dns.message.from_wire(reply).to_text().splitlines())
 
 
@@ -191,7 +191,7 @@ class Twins:
         return self.rights.allow(Need(access, key, key + b"\0"))
 
     async def compare(self, asked: object, ask: Callable[[Twin], Awaitable[Seen]]) -> None:
-        """Asks both. Raises Leak if what the user sees differs."""
+        """Runs `ask` on both members. Raises Leak if the user sees different results."""
         one, other = [await ask(member) for member in self.members]
         if one != other:
             raise Leak(f"{asked}\n{one}\n{other}")
@@ -208,17 +208,18 @@ class Twins:
             await member.gated.apply(command)
 
     async def write(self) -> None:
-        """Makes one revision, which may contain keys that the user can read, and others. Only these differ."""
+        """Writes one revision on both members. The two writes differ only in keys that the user can't read."""
         chance = self._chance
         common: list[Op] = []
         if chance.random() < 0.5:
             readable = [key for key in KEYS if self.may(Access.READ, key)]
             if readable:
                 key = chance.choice(readable)
-                # Unless the user has closed it.
+                # The key may belong to the user's session, unless the user has closed that session.
                 session = ANNS if self.members[0].gated.node.state.session(ANNS) else 0
                 common.append(Put(key, value_for(chance, key), chance.choice([0, session])))
-        # Who may write a key learns whether it exists, as deletes are counted.
+        # A user who may write a key can learn whether it exists, because a delete returns a count. So such a key is
+        # written on both members.
         writable = [k for k in KEYS if self.may(Access.WRITE, k) and not self.may(Access.READ, k)]
         put_by_both = chance.choice(writable) if writable and chance.random() < 0.3 else None
         author = chance.choice([SYSTEM, "root"])
@@ -230,7 +231,7 @@ class Twins:
             ops += self._hidden(member, at_least=0 if ops else 1)
             request = None
             if chance.random() < 0.3:
-                # What the session keeps of it is not for the user either.
+                # The session stores the result of this read, which the user must not see either.
                 ops.append(Range(Selector(b"\0", b"")))
                 request = RequestId(BOBS, number)
             chance.shuffle(ops)
@@ -269,7 +270,7 @@ async def twins(chance: random.Random, folder: Path) -> AsyncIterator[Twins]:
             (folder / name).mkdir(exist_ok=True)
             gated = await stack.enter_async_context(running(accounts, folder / name))
             await stack.enter_async_context(gated.hosted)
-            # Background work would write keys at times that differ between the twins.
+            # Stop the background tasks, because they would write keys at different times on the two members.
             await gated.hosted.host.stop_tasks()
             web = aiohttp.ClientSession(f"http://127.0.0.1:{gated.hosted.port}")
             await stack.enter_async_context(web)

@@ -38,7 +38,7 @@ KEYS = (
     FLAG,
 )
 ANNS, BOBS = 8, 7
-"""The ids of two sessions."""
+"""The ids of ann's and bob's sessions."""
 SECRET = new_secret()
 HOSTS = tuple(f"10.0.0.{n}" for n in range(1, 5))
 
@@ -47,7 +47,7 @@ Asked = tuple[str, Any]
 
 
 def value_for(chance: random.Random, key: bytes) -> bytes:
-    """Returns a value; that of an instance, a webhook or a flag is one."""
+    """Returns a random value for `key`. The key of an instance, a webhook or a flag gets a valid definition."""
     if key.startswith(b"/services/"):
         return b'{"address":"%s","port":80}' % chance.choice(HOSTS).encode()
     if key == WEBHOOK:
@@ -59,7 +59,7 @@ def value_for(chance: random.Random, key: bytes) -> bytes:
 
 
 class UserRequests:
-    """Makes requests, most of them about some of the keys."""
+    """Generates random requests, most of which use the keys in `often`."""
 
     def __init__(self, chance: random.Random, often: Sequence[bytes]) -> None:
         self._chance = chance
@@ -156,7 +156,7 @@ class UserRequests:
         return kv_pb2.TxnRequest(compares=compares, success=ops(), failure=ops())
 
     def numbered(self, request: Any) -> Any:
-        """Numbers a write, sometimes."""
+        """Returns the write `request`, to which it sometimes adds a request number."""
         number = self.number()
         if number is not None:
             request.request.CopyFrom(number)

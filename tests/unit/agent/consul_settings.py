@@ -1,6 +1,6 @@
-"""Every setting that users can give to the agent of Consul 1.22, by what ours does with it; and every flag.
+"""Every setting and flag of the agent of Consul 1.22. The settings are grouped by how our agent treats them.
 
-The names are those in Consul's `agent/config`: `config.go`, `deprecated.go` and `flags.go`.
+The names come from `config.go`, `deprecated.go` and `flags.go` in Consul's `agent/config`.
 """
 
 HONOURED = """

@@ -33,7 +33,7 @@ SESSION = 77
 
 
 class Target:
-    """A server on loopback that can be closed. It accepts connections and closes them; a silent one keeps them open."""
+    """A TCP server on loopback that a test can close. It closes each accepted connection, unless `silent` is set."""
 
     def __init__(self, silent: bool = False) -> None:
         (self.port,) = find_free_ports(1)
@@ -48,7 +48,8 @@ class Target:
         asyncio.get_running_loop().add_reader(self._listener, self._accept)
 
     def _accept(self) -> None:
-        # asyncio's Server forgets connections that it accepted just before it was closed, so they are recorded here.
+        # Accept connections by hand, because asyncio's Server loses track of connections that it accepted just before
+        # it was closed.
         assert self._listener is not None
         connection, _ = self._listener.accept()
         self.asked += 1
@@ -182,7 +183,7 @@ class ScriptedProbes:
         return await self._runs[-1]
 
     async def waiting(self) -> asyncio.Future[str | None]:
-        """Returns the outcome for which the latest probe waits."""
+        """Waits until a probe is running, and returns the future through which the test gives it its outcome."""
         await until(lambda: self._runs and not self._runs[-1].done(), WAIT_S)
         return self._runs[-1]
 

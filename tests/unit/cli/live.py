@@ -50,7 +50,10 @@ class Live:
         return {kv.name: kv.value for kv in self.client.range_all(prefix, prefix=True)}
 
     def add_ann(self, **access: str) -> tuple[str, str]:
-        """Turns authentication on, with the user ann who has this access to /NAME/; returns her options."""
+        """Enables authentication, adds the user ann, and returns the options with which coordctl logs in as ann.
+
+        Each keyword argument NAME=ACCESS grants ann that access to the prefix /NAME/.
+        """
         for name in ("root", "ann"):
             self.client.add_user(name, "x")
         self.client.add_role("team")
@@ -64,7 +67,7 @@ class Live:
 
 @contextlib.contextmanager
 def running(limits: Limits | None = None) -> Iterator[Live]:
-    # The members would log to the standard output of the command.
+    # Capture the members' logs, which would otherwise appear in the command's standard output.
     with (
         pytest.MonkeyPatch.context() as patch,
         capture_logs(),

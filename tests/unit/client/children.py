@@ -33,8 +33,8 @@ class Child:
         self._fork()
 
     def _fork(self) -> None:
-        # Objects of grpc.aio from earlier tests wait for their thread when they are deleted, and a child does not have
-        # that thread.
+        # Collect garbage before the fork. Leftover grpc.aio objects of earlier tests wait for their thread when they
+        # are deleted, and a child does not have that thread.
         gc.collect()
         if choose(None) == GRPCIO:
             # A fork while grpcio opens a connection can crash or hang either process.
@@ -47,7 +47,7 @@ class Child:
             warnings.simplefilter("ignore", DeprecationWarning)
             self.pid = os.fork()
         if self.pid == 0:
-            signal.signal(signal.SIGALRM, signal.SIG_DFL)  # not the handler of pytest-timeout
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)  # Remove the handler of pytest-timeout.
             signal.alarm(CHILD_S)
             try:
                 answer = repr((True, self._function()))
@@ -76,7 +76,7 @@ class Child:
 
 
 def without_hooks(patch: pytest.MonkeyPatch) -> None:
-    """Makes forks look to the client like those in C, of which it is not told."""
+    """Disables the client's fork hook, to simulate a fork in C code, for which Python runs no hooks."""
     hook = forks._after_fork
     patch.setattr(hook, "__code__", (lambda: None).__code__)
 

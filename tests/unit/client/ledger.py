@@ -47,9 +47,9 @@ def held(until: asyncio.Event) -> Answer:
 
 
 class Ledger:
-    """Records the calls to all nodes that share it.
+    """Records the calls to all scripted nodes that share this ledger.
 
-    `answers` determines how puts are answered; afterwards they succeed.
+    Each put gets the next answer from `answers`. When `answers` is empty, puts succeed.
     """
 
     def __init__(self) -> None:
@@ -106,7 +106,7 @@ class Ledger:
 
 
 async def arrive(ledger: Ledger, count: int) -> None:
-    """Waits until this many more calls have reached a node."""
+    """Waits until `count` more calls have reached a node."""
     async with asyncio.timeout(WAIT_S):
         for _ in range(count):
             await ledger.arrived.acquire()

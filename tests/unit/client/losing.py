@@ -41,7 +41,7 @@ class Loss:
 
 
 class Overtaken:
-    """Runs something once, right before a transaction selected by `chosen` is sent. Counts all transactions."""
+    """Runs `first` once, just before a transaction that `chosen` selects is sent. Counts all transactions."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """A cluster in this process: real nodes, each with a real gRPC server, and a consensus that tests control.
 
-Nodes and leaders fail and return without the time that processes and elections take. `Stage` runs in the event loop of
-the caller; `StageThread` runs it in a thread, for the blocking client.
+Tests can fail and restore nodes and leaders without waiting for processes or elections. `Stage` runs in the event loop
+of the caller. `StageThread` runs a `Stage` in a thread, for the blocking client.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from tests.support.waiting import wait_until
 T = TypeVar("T")
 
 TTL_S = 6
-"""For sessions of blocking clients, which have the real clock: they survive if the process stands still for 4 s."""
+"""The session TTL for blocking clients, which use the real clock. It outlasts a 4 s stall of the process."""
 
 
 def wait_renewed(session: Session) -> None:
-    """Waits until a keep-alive that is sent from now on is confirmed; raises SessionLost."""
+    """Waits until a keep-alive that is sent from now on is confirmed. Raises SessionLost if the session is lost."""
     ends_s = now_s() + session.ttl_s
     wait_until(lambda: session.check_alive() and session._life.ends_s > ends_s)
 
@@ -52,7 +52,7 @@ class Stage:
         self._servers: dict[int, GrpcServer] = {}
         self.endpoints: list[str] = []
         self.catalogs: dict[int, Catalog] = {}
-        """They are not running."""
+        """The catalog of each node. The catalogs are not started, so they don't follow changes."""
 
     @property
     def addresses(self) -> str:
@@ -122,7 +122,7 @@ class Stage:
             await self.start_front(index)
 
     async def elect(self, leader: int | None) -> None:
-        """Makes a node (from 0) the leader of a new term; None: there is no leader."""
+        """Makes node number `leader` (from 0) the leader of a new term. With None, the cluster has no leader."""
         self.bus.elect(None if leader is None else leader + 1)
         await self.bus.settle()
 

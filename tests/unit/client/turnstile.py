@@ -13,7 +13,7 @@ WAIT_S = 10
 
 
 async def wait_count(client: aio.Client, prefix: str, count: int) -> None:
-    """Waits until this many keys have the prefix."""
+    """Waits until exactly `count` keys have the prefix."""
     async with asyncio.timeout(WAIT_S), client.watch(prefix, prefix=True) as watch:
         while (await client.range(prefix, prefix=True, count_only=True)).count != count:
             await watch.next()
@@ -28,7 +28,7 @@ async def keys_of(client: aio.Client, prefix: str) -> list[bytes]:
 def replace_txn(
     client: aio.Client, how: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]]
 ) -> None:
-    """From now on, transactions of the client that write call `how`, which gets the real function."""
+    """Routes the client's writing transactions through `how`, which gets a function that sends the transaction."""
     writes = client._writes
     real = writes.call
 

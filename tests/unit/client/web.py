@@ -29,13 +29,13 @@ class WebServer:
         self.requests: list[tuple[str, str, bytes]] = []
         """(method, Host, body) of each request."""
         self.open = 0
-        """The open connections."""
+        """The number of open connections."""
         self.changed = threading.Condition()
         self.held = threading.Event()
         """Set when a request is waiting."""
         self.go_on = threading.Event()
         self.unwilling: dict[str, str] | None = None
-        """Headers of a 503 that all requests get."""
+        """If this is not None, every request gets status 503 with these headers."""
         server = self
 
         class Server(ThreadingHTTPServer):
@@ -58,7 +58,7 @@ class WebServer:
                 server._count(request, -1)
 
             def handle_error(self, request: Any, address: Any) -> None:
-                pass  # clients that disconnected
+                pass  # Ignore the errors that disconnecting clients cause.
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
@@ -81,7 +81,7 @@ class WebServer:
         return instance(self.name, self.port, status, **fields)
 
     def wait_open(self, count: int) -> None:
-        """Waits until there are this many connections."""
+        """Waits until exactly `count` connections are open."""
         with self.changed:
             assert self.changed.wait_for(lambda: self.open == count, WAIT_S), self.open
 
@@ -126,7 +126,7 @@ class WebServer:
 
 
 class Http2Server:
-    """Answers requests over HTTP/2 without encryption, one connection at a time. The first `refused` are refused."""
+    """Serves HTTP/2 without TLS, one connection at a time. It refuses the first `refused` requests."""
 
     def __init__(self, name: str, refused: int) -> None:
         self.name = name

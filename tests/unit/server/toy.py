@@ -65,7 +65,7 @@ def setup(host: Host) -> None:
         return web.Response(body=read(caller, request.path.encode()))
 
     async def double() -> None:
-        """Keeps /a/double at twice /a/number; fails if that is no number."""
+        """Keeps /a/double at twice the value of /a/number. Raises an exception if that value is not a number."""
         with follow_prefix(system, Selector(b"/a/number")) as number:
             while True:
                 await number.changed()

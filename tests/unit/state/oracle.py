@@ -278,7 +278,7 @@ class Oracle:
 
 
 class Attempt:
-    """One write, applied to copies."""
+    """One write, applied to copies of the oracle's keys and counters."""
 
     def __init__(self, oracle: Oracle) -> None:
         self.oracle = oracle

@@ -49,7 +49,7 @@ NAMES = [
 VALUES = [b"", b"1", b"22"]
 SESSIONS = [1, 2, 3]
 PROLOGUE: list[Command] = [LeaderElected(1, 5), *(SessionOpen(id, 1000) for id in SESSIONS)]
-"""Without these commands, most of the others would fail because there is no session."""
+"""The commands that begin every workload. Without their sessions, most random commands would fail."""
 
 
 def bundle(commands: Iterable[Command], time_ms: int | None = None) -> bytes:
@@ -272,7 +272,7 @@ class Workload:
         return Compare(self._selector(), operator, target, operand)
 
     def _request(self) -> RequestId | None:
-        """Usually None; otherwise the next number of a session, or a recent one again."""
+        """Usually returns None, and otherwise a request id with a new or a recently used number of a session."""
         if self.chance() < 0.7:
             return None
         session = self.choice(SESSIONS)
@@ -283,7 +283,7 @@ class Workload:
 
 
 def entries(seed: int, length: int) -> Iterator[bytes]:
-    """Yields entries that fit a machine which applies each entry before the next is generated."""
+    """Yields random log entries. Each is generated for the revision that the entries before it lead to."""
     workload, machine = Workload(seed), StateMachine()
     yield bundle(PROLOGUE)
     machine.apply(bundle(PROLOGUE))

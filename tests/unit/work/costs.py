@@ -15,13 +15,13 @@ MIB = 1 << 20
 @dataclass
 class Cost:
     calls: int = 0
-    """Of functions in Python and in C."""
+    """The number of calls of Python and C functions."""
     peak_bytes: int = 0
 
 
 @contextlib.contextmanager
 def measured(*errors, calls_max, bytes_max):
-    """Fails a block that makes more calls, or allocates more. It may raise one of `errors`."""
+    """Fails if the block exceeds `calls_max` calls or `bytes_max` bytes. The block may raise one of `errors`."""
     cost = Cost()
 
     def count(frame, event, argument):
@@ -29,7 +29,8 @@ def measured(*errors, calls_max, bytes_max):
         if cost.calls > calls_max:
             pytest.fail(f"more than {calls_max} calls")
 
-    # In this order, because from 3.12 on Python allocates tables for all running functions when profiling begins.
+    # Start profiling before tracing memory, because from 3.12 on Python allocates tables for all running functions when
+    # profiling begins.
     sys.setprofile(count)
     tracemalloc.start()
     cost.calls = 0

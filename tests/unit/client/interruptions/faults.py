@@ -1,4 +1,4 @@
-"""Runs a program with either client, and disturbs it at one of its steps."""
+"""Runs a program with the blocking or the asyncio client, and injects a fault at one of its steps."""
 
 from __future__ import annotations
 
@@ -30,37 +30,37 @@ class TimeLimit(Exception):
 @dataclass
 class Fault:
     error: type[BaseException]
-    """CallFailed: the steps are calls to a node. Otherwise they are everything that waits."""
+    """The exception to inject. For CallFailed, each call to a node is a step. Otherwise, each wait is a step."""
     after: bool
-    """Whether the step is carried out first."""
+    """Whether the step is carried out before the exception is raised."""
     repeated: bool
-    """Whether it also hits all later steps."""
+    """Whether the fault also hits the next 20 steps."""
     step: int
     steps: int = 0
     ended: bool = False
 
     def hits(self) -> bool:
-        """Counts a step."""
+        """Counts a step, and returns whether the fault hits it."""
         self.steps += 1
-        # `Election.run` only returns when an outage is over.
+        # Even a repeated fault must end, because `Election.run` returns only when an outage is over.
         last = self.step + (20 if self.repeated else 0)
         return self.step <= self.steps <= last and not self.ended
 
     def exception(self) -> BaseException:
         if self.error is CallFailed:
-            # The client repeats such a call only a few times, not until its timeout.
+            # Use INTERNAL, because the client retries that status only a few times instead of until its timeout.
             return CallFailed(Failure(Code.INTERNAL, "injected"))
         return self.error()
 
 
 def operations(kind: str) -> set[str]:
-    """Returns the public methods of a class of the client that can wait."""
+    """Returns the names of the public coroutine methods of the client's class `kind`."""
     methods = inspect.getmembers(getattr(aio, kind), inspect.iscoroutinefunction)
     return {name for name, _ in methods if not name.startswith("_") or name in BLOCKING_NAMES}
 
 
 class Recorded:
-    """An object of either client with the interface of the asyncio client. It notes which methods are called."""
+    """Wraps an object of the blocking or the asyncio client in the asyncio interface, and records method calls."""
 
     def __init__(self, target, called: set[str]) -> None:
         self.target = target
@@ -116,7 +116,7 @@ def cancelling(program, fault: Fault):
 
 
 async def run(program, blocking: bool, fault: Fault | None = None):
-    """Runs a coroutine that uses `Recorded` objects. With those of the blocking client, it needs a thread."""
+    """Runs a coroutine that uses `Recorded` objects. For the blocking client, it runs in a separate thread."""
 
     def in_thread():
         CURRENT.set((fault, threading.get_ident()))
@@ -140,10 +140,11 @@ def hit(*errors) -> Fault | None:
 
 
 def install(patch, *, main_thread: bool) -> list[str]:
-    """Lets faults hit the calls of both clients, and the waits of the blocking one.
+    """Installs the patches through which faults hit the calls of both clients and the waits of the blocking client.
 
-    `main_thread`: the client takes the program's thread for the main one, in which it shields some work. The result
-    then gets the stack of each wait with a mutex, which `signals.wait` would lend although no handler runs.
+    With `main_thread`, the client treats the program's thread as the main thread, in which it shields some work from
+    signals. The returned list then collects the stack of each wait that happens while a mutex is held. `signals.wait`
+    would lend that mutex to other threads although no signal handler is running.
     """
     call = io_async.Link.call
 
@@ -161,7 +162,7 @@ def install(patch, *, main_thread: bool) -> list[str]:
             if (fault := hit(Stop, TimeLimit, *errors)) is None:
                 return original(*arguments, **named)
             try:
-                # Starting a thread only waits when the thread exists.
+                # Always run `__init__` first, because starting a thread waits only after the thread has been created.
                 if fault.after or name == "__init__":
                     original(*arguments, **named)
             finally:

@@ -1,6 +1,6 @@
-"""Correct programs that use everything a client can hold. They run with both clients: see `Recorded`.
+"""Correct programs that use every resource that a client can hold. `Recorded` lets them run with both clients.
 
-Wherever one of them is interrupted, it owns nothing afterwards, except for its client and `given.session`.
+Wherever a program is interrupted, it must own nothing afterwards, except for its client and `given.session`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 from coordinator_client import DeadlineExceeded, TtlCheck
 
 TTL_S = 120
-"""Longer than a test waits, so nothing disappears just because it expires."""
+"""A TTL that is longer than any wait of a test, so that expiry can't hide a leaked resource."""
 
 
 @dataclass
@@ -23,7 +23,7 @@ class Given:
     session: Any
     connect: Callable[[], Any]
     name: str
-    """Another one in each run."""
+    """A name that is unique to this run of the program."""
     folder: Path
 
 
@@ -31,7 +31,10 @@ class Given:
 class Row:
     program: Callable[[Given], Any]
     prepare: Callable[[Any, str], Any] | None = None
-    """Gets another client and the name. It may return what that client does once the program waits, or has ended."""
+    """A setup function, which gets a second client and the run's name.
+
+    It may return an action, which is run once the program waits or has ended.
+    """
 
 
 ROWS: dict[str, Row] = {}
@@ -45,7 +48,7 @@ def row(prepare=None):
 
 
 def both_forms(name, make, use=None, prepare=None, begin="open", end="close"):
-    """Adds a row with a block, and one with explicit calls."""
+    """Adds two programs for a resource: one uses `async with`, and the other calls `begin` and `end` explicitly."""
 
     async def work(given, thing):
         await (given.client.get("/key") if use is None else use(given, thing))
@@ -292,4 +295,4 @@ HOLD_NOTHING = {
     "Txn": "commit",
     "Watch": "request_progress",
 }
-"""The operations that need no row: they only read, write or wait."""
+"""The operations that need no program here, because they only read, write or wait."""

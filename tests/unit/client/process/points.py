@@ -1,4 +1,4 @@
-"""Interrupts the blocking client at each point where Python could run a signal handler or the collector."""
+"""Interrupts the blocking client at each point where Python could run a signal handler or the garbage collector."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ import threading
 import coordinator_client
 
 WAIT_S = 20
-"""Nothing takes so long unless it waits for the interrupted code."""
+"""A timeout that expires only if something is waiting for the interrupted code."""
 
 
 class Interrupter:
-    """Interrupts at the first point that has had no interruption: where a function starts, after a call, in a loop."""
+    """Interrupts each run at the first point where no earlier run was interrupted.
+
+    The points are the start of a function, the return from a call, and the backward jump of a loop.
+    """
 
     def __init__(self, stride):
         self.seen, self._stride = set(), stride
@@ -38,7 +41,8 @@ class Interrupter:
         """Calls `interrupt` at one point of an operation, in this thread."""
         tracer = sys.gettrace()
         with self.armed(interrupt):
-            sys._getframe().f_trace_opcodes = True  # Python 3.12 needs this first.
+            # Python 3.12 needs this flag to be set before `settrace`.
+            sys._getframe().f_trace_opcodes = True
             sys.settrace(self._enter)
             try:
                 operation()
@@ -90,7 +94,8 @@ class Interrupter:
             return step
 
         frame.f_trace, frame.f_trace_opcodes = step, True
-        if frame.f_code.co_name != "<genexpr>":  # It may only be resumed to be closed.
+        # Skip generator expressions, because Python may be resuming one merely to close it.
+        if frame.f_code.co_name != "<genexpr>":
             self._reach(frame)
         return step
 
@@ -128,7 +133,7 @@ def checks(code):
 
 
 def is_finalizer(frame):
-    """Python itself drops the exceptions of finalizers."""
+    """Returns whether `frame` runs within a finalizer, whose exceptions Python discards."""
     while frame is not None and not is_test(frame):
         if frame.f_code.co_name == "__del__" or "weakref" in frame.f_code.co_filename:
             return True
@@ -136,7 +141,7 @@ def is_finalizer(frame):
     return False
 
 
-# --- operations: each is prepared, and returns what is interrupted ----------------------------------
+# --- operations: each function does its setup, and returns the call to interrupt ------------------
 
 
 def put(client, stack):
@@ -193,7 +198,7 @@ OPERATIONS = [put, unary_call, first_put, acquire, release, register, deregister
 
 
 def connector(stage_thread, transport):
-    """Returns a function that makes clients in which one write number that is not finished blocks all writes."""
+    """Returns a factory of clients with `request_window=1`, so that one leaked write number blocks all writes."""
     return functools.partial(
         coordinator_client.connect,
         stage_thread.endpoints[0],
@@ -205,7 +210,8 @@ def connector(stage_thread, transport):
 
 def each_point(connect, prepare, interrupter, attempt):
     with connect() as client, contextlib.ExitStack() as stack:
-        prepare(client, stack)()  # For the imports.
+        # Run the operation once undisturbed, so that its imports are done.
+        prepare(client, stack)()
     while True:
         try:
             attempt(interrupter)

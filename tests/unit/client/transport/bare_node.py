@@ -60,7 +60,8 @@ class BareNode:
         return self
 
     def __exit__(self, *exc: object) -> None:
-        # Each thread closes its own sockets, and their numbers must not be reused before.
+        # Only shut the sockets down. Each thread closes its own socket, so that no descriptor is reused while a thread
+        # still uses it.
         for each in (self._listening, *self._open):
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
@@ -96,7 +97,7 @@ class BareNode:
 
 
 class Caller(Protocol):
-    """A transport, made blocking."""
+    """A blocking wrapper of a transport."""
 
     def call(self, request: bytes = b"question", timeout_s: float = 10.0) -> bytes: ...
     def close(self) -> None: ...

@@ -74,7 +74,7 @@ def act(connection: ServerConnection, event: Event) -> None:
 
 
 def describe(event: Event) -> object:
-    """Makes an event comparable, as blocks are compared by identity."""
+    """Returns a form of the event that is compared by value, as header blocks are compared by identity."""
     if isinstance(event, Headers | Trailers):
         return type(event), event.stream_id, event.block.fields
     return event
@@ -102,7 +102,7 @@ def check_books(server: ServerConnection) -> None:
 
 @contextmanager
 def memory_at_most(size_bytes_max: int) -> Iterator[None]:
-    """Checks that the code inside never takes more memory."""
+    """Checks that the peak of the memory that the block allocates is at most `size_bytes_max`."""
     tracemalloc.start()
     try:
         yield

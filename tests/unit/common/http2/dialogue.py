@@ -38,14 +38,14 @@ REQUEST: Fields = [
 def replaced(
     *changes: tuple[bytes, bytes | None], more: Iterable[tuple[bytes, bytes]] = ()
 ) -> Fields:
-    """`REQUEST` with changed values, without those that are None, and with more fields at the end."""
+    """Returns the fields of `REQUEST` with `changes` applied and `more` appended. A value of None removes a field."""
     values: dict[bytes, bytes | None] = {**dict(REQUEST), **dict(changes)}
     return [(name, value) for name, value in values.items() if value is not None] + list(more)
 
 
 @dataclass
 class Dialogue:
-    """A connection that gets handmade frames: `send` returns events, `answers` the frames written since."""
+    """A server connection that gets handmade frames. `send` returns its events, and `answers` its output."""
 
     limits: Http2Limits = field(default_factory=Http2Limits)
     greet: bool = True
@@ -159,7 +159,7 @@ class Pair:
     def exchange(self) -> list[Event]:
         """Transfers bytes both ways until there is no more output; returns the server's events.
 
-        While it `lags`, the server's output stays in transit.
+        While `lags` is set, the server's output is held back.
         """
         events: list[Event] = []
         while True:

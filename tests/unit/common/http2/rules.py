@@ -80,13 +80,13 @@ def raw(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
 
 
 def opened(dialogue: Dialogue, *parts: hf.Frame | bytes, end: bool = False) -> Parts:
-    """Opens stream 1 before these."""
+    """Opens stream 1, and returns `parts`, which are to be sent next."""
     dialogue.open(1, end=end)
     return parts
 
 
 def closed(dialogue: Dialogue, *parts: hf.Frame | bytes) -> Parts:
-    """Opens stream 1, and ends it on both sides, before these."""
+    """Opens stream 1, ends it on both sides, and returns `parts`."""
     dialogue.open(1, end=True)
     assert dialogue.connection.send_response(1, b"\x88", b"x", b"\x88")
     dialogue.answers()
@@ -94,7 +94,7 @@ def closed(dialogue: Dialogue, *parts: hf.Frame | bytes) -> Parts:
 
 
 def dropped(dialogue: Dialogue, *parts: hf.Frame | bytes) -> Parts:
-    """Opens stream 1, and resets it on our side, before these."""
+    """Opens stream 1, lets the server reset it, and returns `parts`."""
     dialogue.open(1)
     assert dialogue.connection.reset(1, ErrorCode.CANCEL)
     dialogue.answers()
@@ -102,12 +102,12 @@ def dropped(dialogue: Dialogue, *parts: hf.Frame | bytes) -> Parts:
 
 
 def abandoned(dialogue: Dialogue, *parts: hf.Frame | bytes) -> Parts:
-    """Opens stream 1, and resets it by the client, before these."""
+    """Opens stream 1, lets the client reset it, and returns `parts`."""
     dialogue.open(1)
     dialogue.send(hf.RstStreamFrame(1, 8))
     return parts
 
 
 def prefaced(*parts: hf.Frame | bytes) -> Parts:
-    """The start of a connection."""
+    """Returns the connection preface, followed by `parts`."""
     return (PREFACE, *parts)

@@ -35,7 +35,7 @@ class Stock(Catalog):
         self._ready.set()
 
     def add(self, service: str, id: str, address: str, port: int = 80, **more: Any) -> None:
-        """Adds an instance. `state` is its state, and `guarded` the mark of the guard."""
+        """Adds an instance. In `more`, `state` sets its state, and `guarded` marks it as kept by the guard."""
         state, guarded = more.pop("state", None), more.pop("guarded", False)
         fields = {"address": address, "port": port} | more
         self._put(f"/services/{service}/instances/{id}", json.dumps(fields))
@@ -117,7 +117,7 @@ def texts(rrsets: Sequence[dns.rrset.RRset]) -> list[str]:
 
 
 def found(responder: Responder, name: str, type: str) -> list[str]:
-    """Returns the sorted answers to a query over a connection."""
+    """Returns the sorted answers to a query that is handled as if it came over TCP."""
     return sorted(texts(ask(responder, name, type, stream=True).answer))
 
 

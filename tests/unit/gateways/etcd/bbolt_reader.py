@@ -11,7 +11,7 @@ META, FREE, BRANCH, LEAF = 4, 16, 1, 2
 
 
 def read(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """Returns the keys and values of each bucket; AssertionError if the file is not consistent."""
+    """Returns the keys and values of each bucket. Raises AssertionError if the file is not consistent."""
     assert len(data) % PAGE == 0
     root = _check_metas(data)
     seen = {0, 1, 2}
@@ -31,7 +31,7 @@ def read(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
 
 
 def _check_metas(data: bytes) -> int:
-    """Returns the root page."""
+    """Checks both meta pages, and returns the number of the root page."""
     found = []
     for number in (0, 1):
         assert _header(data, number)[0] == META

@@ -78,7 +78,7 @@ class Echoing:
             self.ended += 1
 
     async def slow(self, call: Call, request: pb.PutRequest) -> pb.PutResponse:
-        """Waits for the test."""
+        """Echoes the request once the test sets `go_on`."""
         await self._wait()
         return pb.PutResponse(key=request.key)
 
@@ -87,7 +87,7 @@ class Echoing:
         return pb.PutResponse(key=b"x" * int(request.key))
 
     async def enlarge(self, echoed: pb.PutResponse) -> LargeReply:
-        """Returns as many bytes as requested, which are made when the server wants them."""
+        """Returns a reply of the requested size, which is built only when the server asks for it."""
 
         async def make() -> pb.PutResponse:
             self.made += 1
@@ -124,7 +124,7 @@ class Echoing:
         await stream.send(pb.PutResponse(key=b"%d %d" % (len(sizes), sum(sizes))))
 
     async def linger(self, stream: TalkStream) -> None:
-        """Sends one message, and waits for the test."""
+        """Sends one message, and waits until the test sets `go_on`."""
         await stream.send(pb.PutResponse(key=b"here"))
         await self._wait()
 

@@ -20,7 +20,7 @@ TERM = 4
 
 
 def entries(count: int) -> list[bytes]:
-    """Commands of a log: a leader, a session, and this many puts."""
+    """Returns log entries that elect a leader, open a session, and put `count` keys."""
     puts = [bundle([Write(Put(b"/k%d" % i, b"v%d" % i, 7 if i == 0 else 0))]) for i in range(count)]
     return [bundle([LeaderElected(TERM, 5), SessionOpen(7, 1000)]), *puts]
 
@@ -33,7 +33,7 @@ def state_after(contents: list[bytes]) -> StateMachine:
 
 
 def write_snapshot(disk: Disk, count: int, member_set: MemberSet = CONFIGURATION) -> Snapshot:
-    """A snapshot of a state with this many keys."""
+    """Writes and returns a snapshot of a state with `count` keys."""
     machine = state_after(entries(count))
     description = Description(count + 2, TERM, member_set)
     return SnapshotStore(disk).write(description, machine.capture().encode())

@@ -140,7 +140,7 @@ class LateNews:
     def _is_noticed(self) -> bool:
         """Returns whether grpcio knows that the connection is lost.
 
-        grpcio's server may never answer a call that starts earlier, not even with an error.
+        grpcio's server may never answer a call that starts before that moment, not even with an error.
         """
         return bool(self._held)
 
@@ -165,7 +165,7 @@ def failure_in(request: bytes) -> grpc.StatusCode | None:
 
 
 class Echo:
-    """A server with one method of each kind, which returns its name. Counts its calls."""
+    """A gRPC server with one method of each kind. It answers with its name, and counts its calls."""
 
     def __init__(
         self, name: str, port: int = 0, credentials: grpc.ServerCredentials | None = None
@@ -173,7 +173,7 @@ class Echo:
         self.name = name.encode()
         self.calls = 0
         self.holding = threading.Semaphore(0)
-        """Released by each call that is waiting."""
+        """A semaphore that each call releases when it begins to wait for `go_on`."""
         self.go_on = threading.Event()
         self.metadata: dict[str, Any] = {}
         self._server = grpc.server(futures.ThreadPoolExecutor(8))
@@ -215,7 +215,7 @@ class Echo:
         if code is not None:
             context.abort(code, "as you wished")
         if request == b"refused":
-            # As if it had not been sent: the error even names this port.
+            # Imitate grpcio's error for a call that was never sent, including the port that the error names.
             context.abort(
                 grpc.StatusCode.UNAVAILABLE,
                 f"failed to connect to all addresses; last error: ipv4:127.0.0.1:{self.port}: no",
@@ -238,7 +238,7 @@ class Echo:
 
 
 class AioEcho:
-    """The same with grpc.aio."""
+    """Like `Echo`, but implemented with grpc.aio."""
 
     def __init__(self, name: str) -> None:
         self.name = name.encode()
@@ -301,7 +301,7 @@ class AioEcho:
 
 
 def wait_ready(channel: grpc.Channel, count: int) -> None:
-    """Waits until calls reach this many servers."""
+    """Waits until the calls on the channel reach `count` different servers."""
     say: Any = channel.unary_unary(SAY)
     wait_until(
         lambda: len({say(b"", wait_for_ready=True, timeout=WAIT_S) for _ in range(6)}) == count,
@@ -317,7 +317,7 @@ def failure_of(call: Callable[[], object]) -> Any:
 
 
 async def aio_wait_ready(channel: Any, count: int) -> None:
-    """Waits until calls reach this many servers."""
+    """Like `wait_ready`, for an asyncio channel."""
     say = channel.unary_unary(SAY)
 
     async def reached() -> bool:

@@ -93,7 +93,8 @@ class RawClient:
                 normalize_outbound_headers=False,
             )
         )
-        # The package closes all streams at any GOAWAY, but the first does not end them (RFC 9113, section 6.8).
+        # Handle GOAWAY here. `h2` closes all streams at any GOAWAY, although the first GOAWAY of a graceful shutdown
+        # does not end them (RFC 9113, section 6.8).
         self.h2._frame_dispatch_table[GoAwayFrame] = self._note_goaway
         self.replies: dict[int, Reply] = {}
         self.goaways: list[tuple[int, int, bytes]] = []
@@ -206,7 +207,7 @@ def _texts(fields: Any) -> dict[str, str]:
 async def connected(
     port: int, *, context: ssl.SSLContext | None = None, **options: Any
 ) -> AsyncIterator[RawClient]:
-    """Yields a connected client. `options` are those of `RawClient`, and `settings`."""
+    """Yields a connected client. The option `settings` goes to `begin`, and all other options go to `RawClient`."""
     settings = options.pop("settings", None)
     name = "localhost" if context is not None else None
     reader, writer = await asyncio.open_connection(
