@@ -71,7 +71,7 @@ class Kubernetes:
         return self._start(
             "kube-controller-manager",
             f"--kubeconfig={self._access}",
-            # No kubelet sends heartbeats.
+            # The node lifecycle controller is disabled, because no kubelet sends heartbeats.
             "--controllers=*,-node-lifecycle-controller",
             f"--secure-port={find_free_ports(1)[0]}",
             f"--service-account-private-key-file={self._key}",
@@ -105,7 +105,7 @@ class Kubernetes:
 
 @contextmanager
 def control_plane(folder: Path, store: Sequence[str]) -> Iterator[Kubernetes]:
-    """`store`: the addresses of etcd, or of what takes its place."""
+    """Runs a control plane during the block. `store` has the addresses of etcd, or of the nodes that replace it."""
     programs = conda(
         f"kubernetes-server={VERSION}", f"kubernetes-client={VERSION}", name="kubernetes"
     )

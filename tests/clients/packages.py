@@ -50,7 +50,10 @@ def need(program: str) -> None:
 
 
 def python_with(package: str) -> str:
-    """Returns a Python with a package of PyPI. One without a version must be listed in scripts/pins.py."""
+    """Installs a PyPI package into a virtual environment, and returns the path of its Python interpreter.
+
+    A package that is named without a version must be listed in scripts/pins.py.
+    """
     wanted = [package] if "==" in package else pinned(f"separate/{package}")
     folder = CACHE / package
     python = str(folder / "venv" / "bin" / "python")
@@ -63,7 +66,7 @@ def python_with(package: str) -> str:
 
 
 def npm(*packages: str, name: str) -> Path:
-    """Installs packages of npm. Returns the folder in which programs that use them must be."""
+    """Installs npm packages, and returns their folder. A program must be in that folder to import them."""
     need("npm")
     folder = CACHE / name
     install(["npm", "install", "--no-audit", "--no-fund", *pinned("npm"), *packages], into=folder)
@@ -86,7 +89,10 @@ def crate(name: str, version: str) -> Path:
 def go(
     source: Path, name: str = "go", module: str = f"go.etcd.io/etcd/client/v3@{GO_CLIENT_VERSION}"
 ) -> str:
-    """Builds a program that uses modules, separated by spaces; returns its path. `name` is that of their folder."""
+    """Builds a Go program, and returns its path.
+
+    `module` lists the modules that the program uses, separated by spaces. `name` names the folder for the build.
+    """
     need("go")
     folder = CACHE / name
     install(["go", "mod", "init", "program"], ["go", "get", *module.split()], into=folder)
@@ -111,7 +117,7 @@ def maven(pom: Path, name: str) -> Path:
 def java(source: Path, name: str = "java") -> list[str]:
     """Builds a program with the packages in the pom.xml next to it; returns the command that runs it.
 
-    `name` is that of the folder for these packages.
+    `name` names the folder into which the packages are installed.
     """
     need("javac")
     folder = maven(source.with_name("pom.xml"), name)

@@ -1,6 +1,6 @@
-"""Types, documents and profiles from a seed, for a Spring program and a Python program alike.
+"""Generates types, documents and profiles from a seed, as input for both a Spring program and a Python program.
 
-They stay clear of the differences that the manual lists; test_spring_binding.py has a case for each of those.
+The cases avoid the differences that the manual lists. test_spring_binding.py tests each of those differences.
 """
 
 import dataclasses
@@ -69,7 +69,7 @@ SHARED_VALUES = ("base_url", "retry_count")
 
 
 class Types:
-    """Makes records, and their source in Java."""
+    """Generates record types and their Java source."""
 
     def __init__(self):
         self.records = []
@@ -79,7 +79,7 @@ class Types:
         return self.records[-1]
 
     def draw(self, rng, depth=0):
-        # Spring would take a text for the only field of a record.
+        # A record gets at least two fields, because Spring would accept a string in place of a record with one field.
         names = rng.sample(FIELDS, rng.randint(2, 3 if depth else 6))
         return self.record({name: self._kind(rng, depth + 1) for name in names})
 
@@ -151,7 +151,7 @@ def plain(value, kind):
 class Case:
     kind: Record
     documents: dict
-    """By application, profile and format."""
+    """The documents, keyed by application, profile and format."""
     profiles: tuple = ()
     platform: str = "none"
 
@@ -161,7 +161,8 @@ def draw_case(rng, kind):
     documents = {}
     places = [(app, profile) for app in ("application", "orders") for profile in PROFILES]
     general = [("application", "default"), ("orders", "default")]
-    # Spring refuses a section that is empty in all documents. So either none is, or one part fills all.
+    # Spring refuses a section that is empty in all documents. So either no section is empty, or one part of a document
+    # fills all sections.
     empty_sections = fills_all = rng.random() < 0.5
     for application, profile in rng.sample(general, rng.randint(1, 2)) + rng.sample(places, 3):
         for format in rng.choice(
@@ -182,7 +183,7 @@ def _spell(rng, name):
 
 
 def _other_properties(rng, profile, number):
-    """Returns values for placeholders, conditions, and what activates profiles."""
+    """Returns random properties that supply placeholders, set conditions, or activate profiles."""
     part = {}
     for name in SHARED_VALUES:
         if rng.random() < 0.3:
@@ -210,14 +211,14 @@ def _other_properties(rng, profile, number):
 
 @dataclasses.dataclass
 class _Values:
-    """Draws the values of one part."""
+    """Draws the random values for one part of a document."""
 
     rng: random.Random
     all_fields: bool
     empty_sections: bool
 
     def of(self, kind, element=False):
-        """`element`: it is within a list or mapping, where nothing is empty."""
+        """Draws a value of a type. `element` means that it is in a list or mapping, where no value may be empty."""
         rng = self.rng
         if isinstance(kind, Record):
             names = [name for name in kind.fields if self.all_fields or rng.random() < 0.5]
@@ -268,7 +269,7 @@ def _text(value):
 def _write(rng, format, parts):
     if format == "properties":
         lines = ("".join(_lines(rng, "", part)) for part in parts)
-        # Spring reads these files as Latin-1.
+        # Escape the non-ASCII letter, because Spring reads properties files as Latin-1.
         return "#---\n".join(lines).replace("ë", "\\u00eb")
     parts = [_with_dots(rng, part) for part in parts]
     if format == "json":
@@ -283,7 +284,8 @@ def _below(name, key):
 def _lines(rng, name, value):
     if isinstance(value, dict):
         for key, each in value.items():
-            # Without the type, a node would take `[0]` for the beginning of a list.
+            # Key 0 never gets brackets, because a node does not know the type and would take `[0]` for the start of a
+            # list.
             key = f"[{key}]" if key in (1, 404) and rng.random() < 0.5 else key
             yield from _lines(rng, _below(name, key), each)
     elif isinstance(value, list) and value:
@@ -294,9 +296,9 @@ def _lines(rng, name, value):
 
 
 def _with_dots(rng, value):
-    """Returns a value in which some keys are joined with those below them."""
+    """Returns `value` with some nested keys flattened into dotted names."""
     if isinstance(value, list):
-        # Spring Boot fails on a number as a key within a list.
+        # The round trip through JSON turns keys into strings, because Spring Boot fails on a numeric key within a list.
         return [_with_dots(rng, each) for each in json.loads(json.dumps(value))]
     if not isinstance(value, dict):
         return value

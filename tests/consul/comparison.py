@@ -1,7 +1,7 @@
 """Sends each request to a real Consul and to our node, and compares the replies.
 
-Sessions and indexes differ between the two. Tests use those of the real Consul, which are translated for our node; both
-must make the same indexes equal, and put them in the same order.
+Session ids and indexes differ between the two servers. Tests use the real Consul's values, which are translated for our
+node. Any two indexes must compare in the same way on both servers.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ class Index(int):
 
 
 class Pair:
-    """The two servers."""
+    """A real Consul and our node, which get the same requests."""
 
     def __init__(self, real: Api, ours: Api) -> None:
         self.real, self.ours = real, ours
         self.sessions: dict[str, str] = {}
         self.indexes: dict[int, int] = {}
-        """Ours by theirs."""
+        """Maps each index of the real Consul to the corresponding index of our node."""
         self.log: list[str] = []
 
     def both(self, method: str, path: str, body: Any = None, **query: Any) -> tuple[Reply, Reply]:
-        """Returns the replies of the real Consul and of our node, whose statuses are the same."""
+        """Sends a request to the real Consul and to our node. Returns both replies, whose statuses must be equal."""
         self.log.append(f"{method} {path} {query or ''} {'' if body is None else body}")
         theirs = self.real.ask(method, f"{path}?{urlencode(query)}", body)
         path, query, body = self._translated([path, query, body])

@@ -24,7 +24,7 @@ class Keys:
     def __init__(self, pair: Pair, chance: random.Random, root: str) -> None:
         self._pair, self._chance, self._root = pair, chance, f"{root}/"
         self._revisions: dict[str, int] = {}
-        """As they were last read."""
+        """The index of each key when it was last read."""
         self.operations = {
             self.put: 8,
             self.delete: 2,
@@ -34,7 +34,7 @@ class Keys:
             self.create_session: 1.5,
             self.use_session: 2,
         }
-        """With their weights."""
+        """Maps each operation to its weight in the random choice."""
 
     def _key(self, names=NAMES) -> str:
         return self._root + self._chance.choice(names)
@@ -74,21 +74,21 @@ class Keys:
         self._read(self._key(PREFIXES), **self._chance.choice(queries))
 
     def _read(self, key: str, **query: Any) -> int | None:
-        """Returns the index of what exists."""
+        """Reads from both servers, and compares. Returns the real Consul's index, or None if nothing was found."""
         pair = self._pair
         theirs, ours = pair.both("GET", f"kv/{_path(key)}", **query)
         pair.compare(theirs, ours)
         if theirs.status == 200:
             pair.same_index(theirs.index, ours.index)
             return theirs.index
-        # What is absent has an index that is not below that of its last version.
+        # The index for a missing key must be at least the index of the key's last version.
         assert ours.index >= pair.indexes.get(self._revisions.get(key, 0), 1)
         return None
 
     def txn(self) -> None:
         steps = [self._step() for _ in range(self._chance.choice([1, 1, 2, 3, 5]))]
         deleted = tuple(step["Key"] for step in steps if step["Verb"] in DELETES)
-        # A key that one transaction both writes and deletes has other indexes here.
+        # Drop writes to keys that the transaction also deletes, because our indexes differ from Consul's in that case.
         steps = [s for s in steps if s["Verb"] not in PUTS or not s["Key"].startswith(deleted)]
         replies = self._pair.both("PUT", "txn", [{"KV": step} for step in steps])
         documents = [reply.json for reply in replies]
@@ -125,7 +125,7 @@ class Keys:
         self._pair.same(method, f"session/{verb}/{self._session()}")
 
     def finish(self) -> None:
-        """Compares all that is left, and ends the sessions."""
+        """Compares the remaining sessions and keys, and ends the sessions."""
         pair = self._pair
         theirs, ours = pair.both("GET", "session/list")
         by_age = [

@@ -13,7 +13,7 @@ COORDINATOR = (sys.executable, "-P", "-m", "coordinator")
 
 
 class Processes(contextlib.AbstractContextManager):
-    """Programs by name, each with a log in a folder. At the end, all are killed with their children."""
+    """Runs named programs, each with a log in `folder`. Kills them and their children at the end of the block."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True, exist_ok=True)

@@ -97,9 +97,9 @@ def consul(address, *arguments, given=None, status=0):
 def real_consul(
     folder: Path, more: str = "", token: str = "", options: Sequence[str] = ()
 ) -> Iterator[Api]:
-    """Runs one Consul server in memory, on loopback. `more`: further configuration, in HCL.
+    """Runs one Consul server in memory, on loopback. `more` is additional configuration, in HCL.
 
-    With a `token`, ACLs deny everything to others, and the result sends it.
+    If `token` is given, ACLs deny all requests without that token, and the yielded client sends it.
     """
     if token:
         more += (

@@ -12,7 +12,7 @@ from tests.clients.packages import need
 
 
 def helm(*words, values):
-    """Runs Helm with values from a file, in which it takes all numbers for floats."""
+    """Runs Helm with `values` as a values file. Helm parses all numbers in such a file as floats."""
     need(HELM)
     command = [HELM, *words, CHART, "--kube-version=1.26.0", "--values=-"]
     given = json.dumps({"image": {"repository": IMAGE}} | values)

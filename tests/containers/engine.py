@@ -1,7 +1,7 @@
 """Stands in for a container engine: builds deploy/Containerfile, and runs the result on simulated machines.
 
-The base image consists of this machine's /usr, with this Python in /usr/local. Only the instructions that the file uses
-are known. Containers get their own mounts and processes, a read-only root, and no capabilities.
+The base image consists of this machine's /usr, with this Python in /usr/local. Only the instructions that the
+Containerfile uses are supported. Containers get their own mounts and processes, a read-only root, and no capabilities.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ def output(command: Sequence[str], **options: object) -> str:
 
 
 def build(folder: Path) -> Image:
-    """Follows the Containerfile, without a network: pip finds the packages in a folder."""
+    """Builds the image from the Containerfile. No network is used, as pip finds the packages in a folder."""
     for program in ("unshare", "setpriv", "chroot"):
         packages.need(program)
     if (tried := run([*SEPARATE, "--net", "--mount-proc", "true"])).returncode:
@@ -202,7 +202,7 @@ def copy(source: Path, target: Path) -> None:
 
 
 def write_hosts(file: Path, addresses: Sequence[tuple[str, str]]) -> None:
-    """Sets the names that containers resolve. The file is mounted, so it is overwritten, and never shorter."""
+    """Writes the containers' hosts file. The file is mounted, so it is overwritten in place and never shrinks."""
     lines = "".join(f"{address} {name}\n" for address, name in addresses)
     file.touch()
     file.chmod(0o644)

@@ -1,4 +1,4 @@
-"""A real Podman with its own storage, on a simulated machine that has no way out.
+"""A real Podman with its own storage, on a simulated machine without access to other networks.
 
 No registry is used. The base image is Debian 12 with its Python 3.11, and pip finds the packages in a folder.
 """
@@ -28,7 +28,7 @@ from tests.cluster.machines import network
 from tests.containers.engine import WAIT_S, output, pinned_wheels, run
 
 (BASE,) = re.findall(r"ARG BASE=(.+)", (ROOT / "deploy/Containerfile").read_text())
-"""The base image gets the name of the one that it stands in for, so that the manual's commands find it."""
+"""The name of the real base image. Our substitute gets this name, so that the manual's commands find it."""
 HELPERS = Path("/usr/lib/podman")
 
 
@@ -38,11 +38,11 @@ def compose_program() -> Path:
 
 
 class Podman:
-    """Runs commands on the machine, where `podman` knows only this engine."""
+    """Runs commands on the simulated machine, with `podman` configured to use only the test's engine."""
 
     def __init__(self, folder: Path, namespace: str) -> None:
         programs = packages.conda("podman=5.8", name="podman")
-        # `ip netns exec` would hide the control groups, and the mounts of one command from the next.
+        # Use nsenter, because `ip netns exec` would hide the cgroups, and would not keep mounts between commands.
         self.enter = ("nsenter", f"--net=/run/netns/{namespace}")
         self.variables = {
             "PATH": f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -54,7 +54,7 @@ class Podman:
             "DOCKER_HOST": f"unix://{folder}/socket",
             "PODMAN_COMPOSE_PROVIDER": str(compose_program()),
         }
-        # Podman's defaults are above the hard limits of some machines.
+        # Set the ulimits explicitly, because Podman's defaults are above the hard limits of some machines.
         kinds = {"nofile": resource.RLIMIT_NOFILE, "nproc": resource.RLIMIT_NPROC}
         self.limits = [f"{name}={resource.getrlimit(kind)[1]}" for name, kind in kinds.items()]
         (folder / "containers.conf").write_text(f"""
@@ -120,7 +120,7 @@ def started() -> Iterator[Podman]:
     for program in ("nsenter", "iptables", str(HELPERS / "aardvark-dns")):
         packages.need(program)
     with network(1) as (machine,), ExitStack() as stack:
-        # The paths of pytest are too long for sockets.
+        # The paths of pytest's temporary folders are too long for Unix sockets.
         folder = Path(tempfile.mkdtemp(prefix="podman-"))
         stack.callback(shutil.rmtree, folder)
         stack.callback(run, ["umount", str(folder / "storage/overlay")])

@@ -1,4 +1,4 @@
-"""What every view must satisfy: accessible in light and dark colours, and complete at each width."""
+"""Checks that each view of the dashboard is accessible in both themes, and fully visible at each width."""
 
 from __future__ import annotations
 
@@ -60,9 +60,9 @@ def notice(page, text: str) -> Iterator[None]:
 
 
 def check_view(page, name: str) -> None:
-    """Fails for a serious finding of axe-core, and for what is out of sight at one of the widths.
+    """Fails if axe-core has a serious finding, or if content is out of sight at one of the widths.
 
-    If the variable DASHBOARD_SHEETS names a folder, it gets a picture of the view in all widths and colours.
+    If the variable DASHBOARD_SHEETS names a folder, a picture of the view in all widths and themes is saved there.
     """
     folder, before = os.environ.get("DASHBOARD_SHEETS"), page.viewport_size
     pictures = {"light": [], "dark": []}

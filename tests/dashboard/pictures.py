@@ -1,6 +1,7 @@
 """Takes the pictures of docs/operate/dashboard.md, from a cluster with made-up services and changes.
 
-`python -m tests.dashboard.pictures 300 cluster key`: after 300 seconds of changes, takes only these pictures.
+For example, `python -m tests.dashboard.pictures 300 cluster key` makes changes for 300 seconds, and then takes only the
+pictures `cluster` and `key`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from tests.dashboard.conftest import ARGUMENTS, find_browser
 
 FOLDER = ROOT / "docs/images/dashboard"
 LIFE_S = 300
-"""How long there are changes before the pictures, which fills the charts."""
+"""How long changes are made before the pictures are taken, so that the charts have data."""
 PASSWORD = "top"
 PHONE = {
     "viewport": {"width": 390, "height": 780},
@@ -86,7 +87,7 @@ FLAGS = {
     },
 }
 CHANNELS = {"mail.sent": 1, "news": 3, "orders.created": 2, "stock.changed": 4}
-"""With the number of their subscribers."""
+"""Maps each channel to its number of subscribers."""
 SERVICES = {
     "auth": ("native", ("1.12.0",) * 3, ("public",)),
     "billing": ("consul", ("5.0.2",) * 2, ("pci",)),
@@ -97,7 +98,7 @@ SERVICES = {
     "search": ("consul", ("7.2.0",) * 4, ("public",)),
     "shop": ("native", ("4.8.0",) * 4 + ("4.9.0",) * 2, ("public", "web")),
 }
-"""The interface, the version of each instance, and the tags."""
+"""Maps each service to the interface that registers it, the versions of its instances, and its tags."""
 USES = {
     "storefront": ("cart", "checkout", "search"),
     "cart": ("inventory", "pricing"),
@@ -195,7 +196,7 @@ def fill(cluster, stack):
     ops.deregister("payments", "payments-5")
     ops.set_instance_state("shop", "shop-1", "draining", "new release")
     release.set_instance_state("reports", "reports-1", "critical", "out of memory")
-    # The TTLs outlast the outage of the last picture.
+    # The TTLs are longer than the outage that the last picture shows.
     stack.enter_context(release.lock("nightly-report", ttl=60, owner="reports-1 pid 4711"))
     for host in ("worker-1", "worker-2"):
         stack.enter_context(ops.semaphore("uploads", 5, ttl=60, owner=f"{host} pid 812"))
@@ -204,7 +205,7 @@ def fill(cluster, stack):
 
 
 def live(users, stopping):
-    """Changes stocks, now more and now less often."""
+    """Writes keys below /stock/ and publishes messages at a varying rate, until `stopping` is set."""
     began = time.monotonic()
     while not stopping.is_set():
         author = random.choice(list(users.values()))
@@ -219,7 +220,7 @@ class Camera:
     """Takes pictures of the page, as the user ops sees it."""
 
     def __init__(self, browser, address, wanted):
-        """`wanted`: the names of the pictures; all if there are none."""
+        """`wanted` names the pictures to take. If it is empty, all pictures are taken."""
         self._browser = browser
         self._address = address
         self._wanted = wanted
@@ -245,7 +246,7 @@ class Camera:
 
 
 def make_conflict(release):
-    """Returns what leads to a conflict on the page."""
+    """Returns a function that causes an edit conflict on the page."""
 
     def act(page):
         page.get_by_role("button", name="Edit").click()
@@ -274,7 +275,7 @@ def evaluate(page):
 
 
 def main():
-    """Runs a cluster, lets it live for a while, and takes all pictures."""
+    """Starts a cluster, makes changes for a while, and takes the pictures."""
     life_s = float(sys.argv[1]) if len(sys.argv) > 1 else LIFE_S
     FOLDER.mkdir(exist_ok=True)
     stopping = threading.Event()

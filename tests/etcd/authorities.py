@@ -1,4 +1,4 @@
-"""A company's authorities and users, made with openssl and cfssl. Each has the files NAME.pem and NAME.key."""
+"""Creates CA and user certificates with openssl and cfssl. Each is stored in the files NAME.pem and NAME.key."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ CFSSL = {
         "authority": {
             "expiry": "96h",
             "usages": ["cert sign", "crl sign"],
-            # Versions of cfssl differ in which of these they read.
+            # Set both fields, because different versions of cfssl read different ones.
             "is_ca": True,
             "ca_constraint": {"is_ca": True},
         }
@@ -54,7 +54,7 @@ CFSSL = {
 
 
 class Tools:
-    """Runs the tools in a folder."""
+    """Runs openssl and cfssl in a folder."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -68,7 +68,7 @@ class Tools:
         dates: str = "-days 90",
         key_of: str = "",
     ) -> None:
-        """Creates a certificate, by default for ann. A root is signed `by` itself."""
+        """Creates a certificate signed by the CA `by`, by default for the user ann. For a root CA, `by` is `name`."""
         subject = subject or f"/CN={key_of or name if profile == 'authority' else 'ann'}"
         if key_of:
             (self.folder / f"{name}.key").write_bytes(self.read(key_of, "key"))
@@ -95,7 +95,7 @@ class Tools:
         (self.folder / f"{name}.key").write_text(made["key"])
 
     def revoke(self, name: str, by: str) -> None:
-        """Writes the list of an authority to BY.crl, and in DER to BY.der."""
+        """Revokes a certificate, and writes the CRL of the CA `by` to BY.crl, and in DER format to BY.der."""
         self._ca(by, f"-revoke {name}.pem")
         self._ca(by, f"-gencrl -crlexts list -out {by}.crl")
         self._run(f"openssl crl -in {by}.crl -outform DER -out {by}.der")

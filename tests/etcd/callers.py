@@ -31,10 +31,10 @@ LEASE_TTL_S = 10
 PREFIX, PREFIX_END = b"/calls/", b"/calls0"
 WANTS_LEADER = (("hasleader", "true"),)
 NO_LEADER = "etcdserver: no leader"
-"""Clients treat these as the end of a stream."""
+"""Clients don't reopen a stream that has ended with this message."""
 
 ENDED = (grpc.aio.AioRpcError, asyncio.InvalidStateError)
-"""What a stream raises once it has ended: when it is read, and when it is written to."""
+"""The exceptions from reading and from writing, respectively, a stream that has ended."""
 OPTIONS = (
     ("grpc.lb_policy_name", "round_robin"),
     # Each client has its own connections.
@@ -50,10 +50,10 @@ class Callers:
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._target = "ipv4:" + ",".join(endpoints)
         self.errors: Counter[str] = Counter()
-        """By the kind of the call and its error."""
+        """Counts the failures by the kind of the call and its error."""
         self.calls = 0
         self.written: dict[int, str] = {}
-        """Acknowledged writes: their revisions, and their values, which are unique."""
+        """Maps the revision of each acknowledged write to its value, which is unique."""
         self.seen: list[Counter[int]] = [Counter() for _ in range(WATCHERS)]
         """How often each watcher received each revision."""
         self._stop = asyncio.Event()
@@ -119,7 +119,7 @@ class Callers:
                 await asyncio.sleep(PAUSE_S)
 
     async def _continues(self, what: str, call: Any) -> bool:
-        """Returns whether clients open a stream again that ended with this error."""
+        """Returns whether etcd's clients would reopen the ended stream `call`. If not, records its error."""
         code, details = await call.code(), await call.details()
         if code is grpc.StatusCode.UNAVAILABLE and details != NO_LEADER:
             return True

@@ -15,13 +15,13 @@ FAULTS = (
     "etcdserver: mvcc: required revision is a future revision",
     "etcdserver: mvcc: required revision has been compacted",
 )
-"""Of a request with several of these, etcd 3.7 reports another one than 3.4 and our node."""
+"""If a request has several of these errors, etcd 3.7 reports a different error than etcd 3.4 and our node do."""
 
 
 def run(remote: Remote, program: Program, revision: int) -> tuple[list[Answer], list[Any]]:
     """Returns the replies to the steps and the events of each watch. The program begins at this revision."""
     live = Watching(remote)
-    # This event is the last one, as the events of live watches arrive in order.
+    # The event of this key marks the end, because the key is written last and live watches get events in order.
     last = program.prefix + END
     live.create(key=last)
     watches = [plan for plan in program.watches if not plan.start]
@@ -38,7 +38,8 @@ def run(remote: Remote, program: Program, revision: int) -> tuple[list[Answer], 
     ends = [0, *(number for number, plan in enumerate(numbered, 1) if _covers(plan, last))]
     while not all(map(received.ended, ends)):
         received.take(live.next())
-    # etcd sends one revision after the other. Here watches take turns, and their end is the last event of each.
+    # etcd sends one revision after the other, whereas our node serves the watches in turn. To collect the remaining
+    # events of the other watches, read on until the reply to a progress request arrives.
     live.ask_progress()
     while (response := live.next()).watch_id != -1:
         received.take(response)
@@ -56,7 +57,7 @@ def _covers(plan: WatchPlan, key: bytes) -> bool:
 
 
 def _past(remote: Remote, plan: WatchPlan, revision: int) -> Any:
-    # The last key was written at the latest revision.
+    # Start no later than the latest revision, which wrote the key that marks the end.
     start = min(revision + plan.start, remote.revision())
     past, received = Watching(remote), WatchEvents()
     past.create(
@@ -116,7 +117,7 @@ class WatchEvents:
 
 
 def normalise(answer: Answer) -> Answer:
-    """Returns a reply without the remaining time, and with the keys of leases in order."""
+    """Returns a reply without a lease's remaining TTL, and with the lease's keys sorted."""
     code, fields = answer
     if code == "OK" and "grantedTTL" in fields:
         fields = {k: v for k, v in fields.items() if k != "TTL"}

@@ -54,7 +54,7 @@ def node(folder: Path, **settings: Any) -> Iterator[str]:
 async def _start(config: Settings) -> Server:
     server = Server(config, await find_initial_cluster(config))
     await server.start()
-    # Before this, no users can be added.
+    # Users can be added only when the state has reached this version.
     while server.node.state.version < VERSION:
         await asyncio.sleep(0.01)
     return server

@@ -111,7 +111,7 @@ class Etcds:
 
 
 def run(command: list[str], given: str = "") -> str:
-    """Returns the output of an etcdctl command; AssertionError if it fails."""
+    """Returns the output of an etcdctl command. Raises AssertionError if the command fails."""
     environment = {**os.environ, "ETCDCTL_API": "3"}
     done = subprocess.run(
         command, input=given, capture_output=True, text=True, timeout=60, env=environment
@@ -121,12 +121,12 @@ def run(command: list[str], given: str = "") -> str:
 
 
 def _snapshot_program() -> str:
-    """Returns the command that reads snapshots, which is another one since etcd 3.5."""
+    """Returns the program that reads snapshots: etcdutl since etcd 3.5, and etcdctl before."""
     return "etcdctl" if shutil.which("etcdutl") is None else "etcdutl"
 
 
 def snapshot_status(snapshot: Path) -> dict[str, Any]:
-    """Checks a snapshot, and returns among others its revision and number of keys."""
+    """Checks a snapshot, and returns its status, which includes its revision and its number of keys."""
     printed = run([_snapshot_program(), "snapshot", "status", str(snapshot), "-w", "json"])
     status: dict[str, Any] = json.loads(printed)
     return status

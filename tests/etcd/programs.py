@@ -13,7 +13,7 @@ KV, LEASE = "etcdserverpb.KV", "etcdserverpb.Lease"
 LETTERS = b"abcde"
 TARGETS = ("KEY", "VERSION", "CREATE", "MOD", "VALUE")
 END = b"}"
-"""A key after all others of the program, which is written last."""
+"""The key that a program writes last. It sorts after all other keys of the program."""
 WHOLE = b"~"
 """The end of the range of all keys of a program."""
 
@@ -35,7 +35,7 @@ class WatchPlan:
     prev_kv: bool
     filters: tuple[int, ...]
     start: int = 0
-    """Number of revisions after the beginning of the program; 0: the watch is created before the first step."""
+    """The watch's start revision, relative to the program's. 0 means that it is created before the first step."""
 
 
 @dataclass
@@ -101,7 +101,7 @@ class Writer:
         return self._prefix + bytes((self._random.choice(LETTERS),))
 
     def _span(self) -> tuple[bytes, bytes]:
-        """Returns key and range_end for one key, some, all or none."""
+        """Returns a random `key` and `range_end`, which may cover one key, several keys, all keys or no key."""
         chance = self._random.random()
         if chance < 0.4:
             return self._key(), b""
@@ -110,7 +110,7 @@ class Writer:
         return self._prefix, self._prefix + WHOLE
 
     def _some(self, **fields: Any) -> dict[str, Any]:
-        """Returns each of the fields with a low probability."""
+        """Returns a random subset of `fields`, which includes each field with a low probability."""
         return {name: value for name, value in fields.items() if self._random.random() < 0.15}
 
     def _put(self) -> kv_pb2.PutRequest:
@@ -134,7 +134,7 @@ class Writer:
         return kv_pb2.DeleteRangeRequest(key=key, range_end=end, **self._some(prev_kv=True))
 
     def _near(self) -> int:
-        """Returns a revision close to those of the program."""
+        """Returns a random revision close to the revisions that the program writes."""
         return self._revision + self._random.randint(-1, 15)
 
     def _range(self) -> kv_pb2.RangeRequest:
@@ -151,16 +151,17 @@ class Writer:
             min_create_revision=self._near(),
             max_create_revision=self._near(),
         )
-        # Without an order, sorted results depend on where etcd applies its limit.
+        # Without a sort order, sort only by key. For other targets, the result depends on when etcd applies the limit.
         target = self._random.choice(TARGETS) if order != "NONE" else "KEY"
         return kv_pb2.RangeRequest(
             key=key, range_end=end, sort_order=order, sort_target=target, **chosen
         )
 
     def _whole_txn(self) -> kv_pb2.TxnRequest:
-        """Returns a transaction that does not delete keys which an inner one has put before.
+        """Returns a transaction that deletes no key that a nested transaction has put before.
 
-        etcd accepts this, and a key then changes twice in one revision; our node refuses it (docs/reference/etcd.md).
+        etcd accepts such a delete, and the key then changes twice in one revision. Our node refuses it
+        (docs/reference/etcd.md).
         """
         while True:
             request = self._txn(2)

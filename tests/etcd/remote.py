@@ -33,7 +33,10 @@ UNTRANSLATED = {
     "auth: invalid auth token": ("UNAUTHENTICATED", "etcdserver: invalid auth token"),
     "auth: user name is empty": ("INVALID_ARGUMENT", "etcdserver: user name is empty"),
 }
-"""Errors that etcd returns without a status. Ours have one, and do not reveal which users have a password."""
+"""Errors that etcd returns without a status code.
+
+Our errors have a status code, and do not reveal which users have a password.
+"""
 
 
 def plain(message: Any) -> dict[str, Any]:
@@ -57,7 +60,7 @@ def strip(fields: Any) -> None:
 
 
 def _clear_leases(request: Any, response: Any) -> None:
-    """With `keys_only`, etcd 3.7 leaves out the leases of keys. Etcd 3.4 and our node return them."""
+    """Clears the leases in replies to `keys_only` requests. etcd 3.7 omits them, unlike etcd 3.4 and our node."""
     if isinstance(request, kv_pb2.RangeRequest) and request.keys_only:
         for kv in response.kvs:
             kv.lease = 0
@@ -75,12 +78,12 @@ def response_of(request: Any) -> type[Any]:
 
 
 class Remote:
-    """One server."""
+    """A client of one server."""
 
     def __init__(
         self, address: str, *, newest: bool = False, channel: grpc.Channel | None = None
     ) -> None:
-        """Set `newest` if replies are compared with those of etcd 3.7. A `channel` replaces the one without TLS."""
+        """Set `newest` to compare replies with etcd 3.7. `channel` replaces the default channel, which has no TLS."""
         self.newest = newest
         self.channel = channel or grpc.insecure_channel(address, options=OPTIONS)
 

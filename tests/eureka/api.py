@@ -1,4 +1,4 @@
-"""A plain client of Eureka's API, and what its tests share."""
+"""A plain client of Eureka's API, and other helpers for the tests of that API."""
 
 from __future__ import annotations
 

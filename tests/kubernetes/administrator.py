@@ -1,4 +1,4 @@
-"""Follows the manual on the node, with a folder and a namespace that belong to one scenario."""
+"""Runs the manual's commands on the Kubernetes node. Each scenario has its own folder and namespace."""
 
 from __future__ import annotations
 
@@ -119,7 +119,10 @@ class Administrator:
 
     @contextmanager
     def client(self, work, *, outage=False):
-        """Runs client.py from before the block until after it. The provided set then has its keys or instances."""
+        """Keeps client.py running throughout the block.
+
+        Yields a set that, after the block, contains the keys that the client wrote or the instances that it reached.
+        """
         results = set()
         shutil.copy(ROOT / "tests/kubernetes/client.py", self.folder)
         with self._background(f"python client.py {work} {self.namespace}") as lines:
@@ -159,7 +162,7 @@ class Administrator:
         assert {codes[pod] for pod in before} == {"0"}
 
     def logs(self, pod="coordinator-?"):
-        """Returns what the pods with this name have logged, including those that are deleted."""
+        """Returns the logs of all pods whose names match the pattern `pod`, including deleted pods."""
         return "".join(file.read_text() for file in self.folder.glob(f"*_{pod}_*.log"))
 
     def _keep_logs(self, ended):

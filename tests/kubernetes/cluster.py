@@ -1,4 +1,7 @@
-"""A real Kubernetes with one node, in namespaces that have no route to the outside. The folder `node` has its files."""
+"""A real Kubernetes with one node, in Linux namespaces that have no route to the outside.
+
+Its scripts and configuration files are in the folder `node`.
+"""
 
 from __future__ import annotations
 

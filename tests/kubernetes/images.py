@@ -56,7 +56,7 @@ def base() -> Path:
 
 
 def build(source: Path, name: str, archive: Path) -> None:
-    """Follows the Containerfile of a checkout. All its stages write to one layer on top of the base image."""
+    """Builds the image from a checkout's Containerfile. All stages write to one layer on top of the base image."""
     below = base()
     settings: dict[str, Any] = {}
     variables = {"PATH": PATH}

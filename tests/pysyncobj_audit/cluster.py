@@ -9,11 +9,11 @@ from tests.pysyncobj_audit.member import Member, Setting
 from tests.pysyncobj_audit.scenario import Bench
 
 Waiting = tuple[float, int, int, Any]
-"""(arrival time, sender, receiver, message)."""
+"""A message in flight, as (arrival time, sender, receiver, message)."""
 
 
 class Cluster:
-    """Members 1 to `count`. Messages of a link arrive in order. Those in flight are lost when it breaks."""
+    """A cluster of the members 1 to `count`. A link delivers in order, and loses messages in flight when it breaks."""
 
     def __init__(self, bench: Bench, setting: Setting) -> None:
         self.clock = bench.clock

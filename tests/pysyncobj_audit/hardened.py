@@ -45,7 +45,7 @@ class WatchedCapture(ToyCapture):
 
 
 class CarefulApplication(ToyApplication):
-    """Also records the entries for which it raised."""
+    """An application that records every entry that it is given, including the entries for which it raises."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -238,7 +238,7 @@ class HardenedMember(Member):
             await self.engine.compact_now()
 
     async def crash_while_compacting(self, step: int) -> bool:
-        """A step is one operation on the disk."""
+        """Loses power at disk operation number `step` of a compaction. Returns False if there are fewer operations."""
         self.disk.crash_at = self.disk.operations + step
         await self.compact()
         if not self.errors:
@@ -321,5 +321,5 @@ class HardenedMember(Member):
 
     @property
     def voters(self) -> set[int]:
-        """All members, as a new one starts as a learner."""
+        """The ids of all members. Learners are included, because this engine adds a new member as a learner."""
         return {peer.id for peer in self.engine.members}

@@ -39,7 +39,7 @@ class Clock:
 
 @dataclass
 class Proposal:
-    """The outcome of a proposal: None while it is pending, else done, not done or unknown."""
+    """A proposed entry. `outcome` is None while it is pending, and then "done", "not done" or "unknown"."""
 
     content: bytes
     outcome: str | None = None
@@ -55,27 +55,27 @@ class Setting:
     batch_bytes: int = 64 * 1024
     """Approximate size of messages with entries."""
     batch: bool = True
-    """False: PySyncObj sends each entry separately, an option for lower latency."""
+    """If False, PySyncObj sends each entry separately, which is its option for lower latency."""
     synced: list[object] = field(default_factory=list)
     """Every sync that PySyncObj requests from the system."""
 
 
 class Member(ABC):
-    """One member. What it sends is collected in `outbox`; the scenario delivers what it receives."""
+    """One member. Its outgoing messages are collected in `outbox`, and the scenario delivers its incoming messages."""
 
     def __init__(self, setting: Setting, number: int = 1) -> None:
         self.setting = setting
         self.number = number
         self.others = [other for other in range(1, setting.count + 1) if other != number]
         self.outbox: list[tuple[int, Any]] = []
-        """(receiver, message in the format of this engine)."""
+        """The sent messages, as pairs of the receiver and the message in this engine's format."""
         self.proposals: list[Proposal] = []
         self.errors: list[BaseException] = []
         """Exceptions that the engine raised or stopped with."""
         self.refuses: bytes | None = None
         """Content for which the application raises; must be set before the start."""
 
-    # Different for each engine.
+    # Each engine implements the following methods.
 
     @property
     @abstractmethod
@@ -84,7 +84,7 @@ class Member(ABC):
 
     @abstractmethod
     async def start(self) -> None:
-        """Starts from its files. Raises RefusedToStart."""
+        """Starts the member from its files. Raises RefusedToStart if the engine finds them damaged."""
 
     @abstractmethod
     async def kill(self) -> None:
@@ -110,11 +110,11 @@ class Member(ABC):
 
     @abstractmethod
     def to_native(self, message: Message) -> Any:
-        """Converts a message to the format of this engine; None: it has no such message."""
+        """Converts a message to this engine's format. Returns None if the engine has no such message."""
 
     @abstractmethod
     def from_native(self, native: Any) -> Message | None:
-        """The reverse; None for messages that no scenario uses."""
+        """Converts a message from this engine's format. Returns None for messages that no scenario uses."""
 
     @abstractmethod
     def offer(self, content: bytes) -> Proposal:
@@ -122,7 +122,7 @@ class Member(ABC):
 
     @abstractmethod
     def offer_with_failing_caller(self, content: bytes) -> None:
-        """Proposes an entry; the callback that reports its application raises."""
+        """Proposes an entry with a callback that raises an exception when the entry is applied."""
 
     @abstractmethod
     def future_entry(self, term: int, prev: tuple[int, int]) -> Append:
@@ -130,7 +130,7 @@ class Member(ABC):
 
     @abstractmethod
     async def read(self) -> list[bytes] | None:
-        """Makes a linearizable read; None: refused."""
+        """Makes a linearizable read. Returns None if the member refuses it."""
 
     @property
     @abstractmethod
@@ -140,7 +140,7 @@ class Member(ABC):
     @property
     @abstractmethod
     def given(self) -> list[bytes]:
-        """The same, including those for which the application raised."""
+        """All contents that were passed to the application, including the contents for which it raised."""
 
     @abstractmethod
     def rows(self) -> list[Any]:
@@ -196,7 +196,7 @@ class Member(ABC):
 
     @abstractmethod
     def flip_bit_in_log(self) -> None:
-        """Changes one bit in an old entry of the log file; the log must contain many entries `entry`."""
+        """Flips a bit in an old entry of the log file. The log must have many entries with the content `entry`."""
 
     @abstractmethod
     def pretend_to_have_written(self, size_bytes: int) -> None:
@@ -222,7 +222,7 @@ class Member(ABC):
     @abstractmethod
     async def remove_member(self, number: int) -> None: ...
 
-    # The same for both engines, as both contain a `SyncObj`.
+    # The following methods work for both engines, as both contain a `SyncObj`.
 
     def state(self, name: str) -> Any:
         return getattr(self.core, f"_SyncObj__{name}")
@@ -257,7 +257,7 @@ class Member(ABC):
         return {self.number} | {int(node.id) for node in self.state("otherNodes")}
 
     def expire(self) -> None:
-        """Ends the election timeout."""
+        """Makes the election timeout expire now."""
         self.core._SyncObj__raftElectionDeadline = 0
 
     # Messages of the other members.
@@ -272,7 +272,7 @@ class Member(ABC):
     async def receive_entries(
         self, sender: int, term: int, prev: tuple[int, int], commit: int, *new: tuple[int, bytes]
     ) -> None:
-        """An Append; `prev` is (index, term), `new` are (term, content)."""
+        """Delivers an Append. `prev` is (index, term), and each entry in `new` is (term, content)."""
         await self.receive(sender, Append(term, prev[0], prev[1], commit, entries(*new)))
 
     async def receive_ack(self, index: int, *senders: int, term: int | None = None) -> None:

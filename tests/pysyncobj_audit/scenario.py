@@ -47,7 +47,7 @@ class Bench:
     async def member(
         self, count: int = 3, *, refuses: bytes | None = None, **values: Any
     ) -> Member:
-        """Starts a member that is connected to all others, which the scenario plays."""
+        """Starts a member that is connected to all other members. The scenario simulates those members."""
         member = self.make(self.setting(count=count, **values), 1)
         member.refuses = refuses
         await member.start()

@@ -35,13 +35,13 @@ def pretend(payload: bytes) -> bytes:
 
 
 class Server(ABC):
-    """Member 1 of `count`; the others don't exist."""
+    """Member 1 of a cluster of `count` members, whose other members are never started."""
 
     def __init__(self, bench: Bench, count: int) -> None:
         self.peers = free_peers(count)
         self.bench = bench
         self.answer = bytearray()
-        """What the last client received."""
+        """The bytes that the client of the last `exchange` received."""
 
     @property
     @abstractmethod
@@ -70,7 +70,7 @@ class Server(ABC):
 
     @abstractmethod
     def introduction(self, member: int) -> bytes:
-        """Returns the first frame of a member."""
+        """Returns the frame with which `member` introduces itself on a new connection."""
 
     @abstractmethod
     def append(self, term: int) -> bytes:
@@ -163,13 +163,15 @@ class StockServer(Server):
         await self.until(lambda: bool(self._node._SyncObj__transport.ready))
 
     async def stop(self) -> None:
-        # `destroy` does not close replaced connections. They are closed once their other ends are.
+        # `destroy` does not close replaced connections. A few ticks let PySyncObj notice that their other ends are
+        # closed, and close them too.
         for _ in range(3):
             self.tick()
         self._node.destroy()
 
     def tick(self) -> None:
-        with contextlib.suppress(Exception):  # Its own thread would log the exception and continue.
+        # PySyncObj's own thread would log the exception and continue.
+        with contextlib.suppress(Exception):
             self._node.doTick(0)
 
     @property

@@ -42,7 +42,7 @@ from tests.unit.consensus.faults import Crash
 logging.getLogger("pysyncobj").setLevel(logging.CRITICAL + 1)
 
 _OUTCOMES = {0: "done", 7: "unknown"}
-"""Values of pysyncobj.FAIL_REASON; all others mean not done."""
+"""Maps values of pysyncobj.FAIL_REASON to outcomes. All other values mean "not done"."""
 
 
 class ScriptedStockTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
@@ -94,7 +94,7 @@ class Witness:
 
 
 class BottomlessFile:
-    """Replaces a `ResizableFile` of any size."""
+    """A stand-in for PySyncObj's `ResizableFile` that accepts any offset and stores nothing."""
 
     def write(self, offset: int, values: bytes) -> None:
         pass
@@ -129,7 +129,7 @@ class StockMember(Member):
             raftMinTimeout=ELECTION_S_MIN,
             raftMaxTimeout=ELECTION_S_MAX,
             appendEntriesPeriod=HEARTBEAT_S,
-            # The same multiple of the election timeout as by default.
+            # Keep the ratio to the election timeout that PySyncObj's defaults have.
             leaderFallbackTimeout=30 / 1.4 * ELECTION_S_MAX,
             connectionTimeout=2 * ELECTION_S_MAX,
             appendEntriesBatchSizeBytes=self.setting.batch_bytes,
@@ -147,7 +147,7 @@ class StockMember(Member):
             self.node = None
 
     async def lose_power(self) -> None:
-        """PySyncObj never syncs, so everything may be lost."""
+        """Deletes all files, because PySyncObj never syncs and so may lose everything."""
         assert not self.setting.synced
         await self.kill()
         shutil.rmtree(self.folder)
@@ -257,7 +257,7 @@ class StockMember(Member):
         return Append(term, *prev, prev[0] + 1, ((term, version),))
 
     async def read(self) -> list[bytes] | None:
-        """PySyncObj only offers a check of its own role."""
+        """Reads if the member believes that it is the leader, which is the only check that PySyncObj offers."""
         return self.applied if self.core._isLeader() else None
 
     @property
@@ -317,7 +317,7 @@ class StockMember(Member):
             return True
 
     async def crash_while_writing(self, step: int) -> None:
-        """Term and vote are in a file that is renamed without a sync, so it is empty after the failure."""
+        """Empties the file with term and vote, as a power failure can, because PySyncObj renames it without a sync."""
         await self.kill()
         (self.folder / "journal.meta").write_bytes(b"")
 

@@ -1,7 +1,7 @@
 """Debian with a real systemd, under qemu's software emulation. The guest has no network device.
 
-It is the operator's machine, and holds three more as containers of systemd-nspawn, at 10.0.0.1 to 10.0.0.3. Its clock
-counts instructions, so that a slow or busy host causes no timeouts in it.
+The guest is the operator's machine. It runs three more machines as containers of systemd-nspawn, at 10.0.0.1 to
+10.0.0.3. Its clock counts instructions, so that a slow or busy host causes no timeouts in the guest.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ DEBIAN = (
     "linux-image-cloud-amd64"
 )
 SCRIPT_S = 400
-"""By the guest's clock."""
+"""The timeout of a script, measured by the guest's clock."""
 CURRENT = f"/opt/coordinator-{__version__}"
 EARLIER = {
     releases.EARLY_BUILD: "/opt/coordinator-first",
     releases.V0_1_0: "/opt/coordinator-0.1.0",
     releases.V0_2_0_EARLY: "/opt/coordinator-third",
 }
-"""The virtual environments of all machines."""
+"""Maps the commit of each earlier release to the path of its virtual environment on all machines."""
 AGENT = """\
 [Service]
 Environment=HOME=/root
@@ -113,7 +113,7 @@ class Guest:
         return code, output, errors
 
     def run(self, script: str, code: int = 0) -> str:
-        """Returns the output, or the errors of a script that is expected to fail."""
+        """Runs a script, which must exit with `code`. Returns its stdout, or its stderr if `code` is not 0."""
         print(f"$ {script.strip()}", flush=True)
         found, output, errors = self.attempt(script)
         print(output + errors, flush=True)
@@ -123,9 +123,9 @@ class Guest:
 
 @contextlib.contextmanager
 def booted(folder: Path, earlier: Mapping[str, str]) -> Iterator[Guest]:
-    """Boots the guest, whose disk forgets all changes. Skips the test if that is not possible here.
+    """Boots the guest, whose changes to its disk are discarded. Skips the test if the guest can't run here.
 
-    `earlier`: the releases to install beside this version, as in EARLIER.
+    `earlier` has the releases to install beside this version, in the format of EARLIER.
     """
     for program in ("debootstrap", "mke2fs", "qemu-system-x86_64"):
         need(program)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from tests.cluster.harness import Cluster
 
 PAUSE_S = 3.0
-"""Longer than an election takes, and much shorter than the clients' session timeouts."""
+"""How long a node is paused: longer than an election, and much shorter than the clients' session timeouts."""
 WAIT_S = 240
 QUICK_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"]
 
@@ -21,14 +21,14 @@ def addresses(cluster: Cluster) -> str:
 
 
 def quick(java: Sequence[str], *options: str) -> list[str]:
-    """Returns a command of Java with options, and with those that make it start sooner."""
+    """Returns the command `java` with `options` added, and with the options that speed up the JVM's start."""
     return [java[0], *QUICK_JVM, *options, *java[1:]]
 
 
 def disturb(cluster: Cluster, progress: Callable[[], None]) -> None:
-    """Kills the leader, pauses the next one, and kills each other node, so that every client loses its own.
+    """Kills the leader, pauses the next leader, and kills the other nodes in turn, so every client loses its node.
 
-    `progress` returns once the clients have got further; it is called while a node is down.
+    `progress` is called while a node is down, and must return once the clients have made progress.
     """
     first = cluster.leader(WAIT_S)
     cluster.kill(first)

@@ -34,14 +34,14 @@ def long(number: int) -> bytes:
 
 
 def connect(timeout_ms=30_000, session=0, password=bytes(16), zxid=0, read_only=False) -> bytes:
-    """Returns the first frame. `read_only` None: without this field."""
+    """Returns the frame of a connect request. If `read_only` is None, the frame omits that field."""
     last = b"" if read_only is None else fields(read_only)
     body = fields(0) + long(zxid) + fields(timeout_ms) + long(session) + fields(password)
     return fields(body + last)
 
 
 def request(xid: int, op: int, body: bytes = b"") -> bytes:
-    """Returns a later frame."""
+    """Returns the frame of any request after the connect request."""
     return fields(fields(xid, op) + body)
 
 

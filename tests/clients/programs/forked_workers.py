@@ -1,6 +1,6 @@
 """An application for WSGI servers and Celery that creates its client at import, as the manual advises.
 
-Each job waits until three workers have one, and leaves what it saw in a file of the folder RESULTS.
+Each job waits until three workers are running a job, and writes its observations to a file in the folder RESULTS.
 """
 
 import json
@@ -25,7 +25,8 @@ def hold_the_gil():
         sum(range(1_000_000))
 
 
-if "BUSY" in os.environ:  # As the client's threads are when keys change all the time.
+# This thread keeps the GIL busy, as the client's threads do when keys change all the time.
+if "BUSY" in os.environ:
     threading.Thread(target=hold_the_gil, daemon=True).start()
 
 

@@ -1,4 +1,7 @@
-"""Greenlets count under a lock. The arguments: an endpoint, gevent or eventlet, and when that patches the program."""
+"""A program in which greenlets increment a counter under a lock.
+
+The arguments are an endpoint, the library (gevent or eventlet), and the moment at which the library monkey-patches.
+"""
 
 import importlib
 import sys

@@ -1,7 +1,8 @@
-"""A caller with grpcio. Its argument is the target. Each line of input is the timeout of one call, in milliseconds.
+"""A gRPC client that uses grpcio, and calls the target that its argument names.
 
-For each call, it prints a line: the name of the instance, or "!", the number of the status, and its message.
-CHANNEL_OPTIONS may have the options of its channel, as JSON.
+Each line of input starts one call, and gives its timeout in milliseconds. For each call, the program prints a line with
+the name of the instance that answered, or with "!", the status code and the error message. The environment variable
+CHANNEL_OPTIONS can set the options of the channel, as JSON.
 """
 
 import json

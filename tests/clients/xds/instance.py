@@ -1,4 +1,7 @@
-"""A gRPC server that answers each call with its name. As a program, it prints its port, and ends with its input."""
+"""A gRPC server that answers each call with its name.
+
+When run as a program, it prints its port, and exits when its standard input is closed.
+"""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -33,7 +33,7 @@ UNAVAILABLE = "!14 "
 
 @functools.cache
 def command_of(language: str) -> list[str]:
-    """Builds the caller of a language."""
+    """Builds the caller that is written in `language`, and returns the command that runs it."""
     if language == "js":
         folder = packages.npm("@grpc/grpc-js@1.14", "@grpc/grpc-js-xds@1.14", name="xds-js")
         return ["node", shutil.copy(HERE / "caller.js", folder)]
@@ -79,7 +79,7 @@ class Caller:
 
     @contextmanager
     def busy(self) -> Iterator[list[str]]:
-        """Calls without a pause; yields the outcomes so far."""
+        """Makes calls continuously during the block. Yields the list to which their outcomes are appended."""
         outcomes, done = [], threading.Event()
 
         def run() -> None:
@@ -112,7 +112,7 @@ class Programs(ExitStack):
         return process
 
     def caller(self, file: dict, tag: str = "", **variables: str) -> Caller:
-        """`file`: the content of its bootstrap file."""
+        """Starts a caller. `file` is the content of its xDS bootstrap file."""
         target = f"xds:///{self.service}/{tag}".removesuffix("/")
         variables["GRPC_XDS_BOOTSTRAP_CONFIG"] = json.dumps(file)
         return Caller(self.start(*self._command, target, **variables))
@@ -144,7 +144,7 @@ class Programs(ExitStack):
         return process
 
     def name_server(self, *addresses: str) -> str:
-        """Starts a DNS server in which every name has these addresses; returns its own."""
+        """Starts a DNS server that resolves every name to `addresses`, and returns the server's address."""
 
         class Answering(socketserver.BaseRequestHandler):
             def handle(self) -> None:

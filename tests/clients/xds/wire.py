@@ -1,4 +1,4 @@
-"""An xDS stream without a client's logic, and a reader of the resources that come over it."""
+"""A raw xDS stream, and functions that decode the resources that it receives."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class XdsStream:
         self._nonces: dict[str, str] = {}
 
     async def ask(self, *names: str, type_url: str = ASSIGNMENT, **more: Any) -> None:
-        """Names the wanted resources, which also acknowledges the last response."""
+        """Requests the named resources. The request also acknowledges the last response."""
         more, self._first = more | self._first, {}
         nonce = self._nonces.get(type_url, "")
         await self.call.write(
@@ -72,5 +72,5 @@ class XdsStream:
         return {fields(each.value, 1)[0].decode(): each.value for each in response.resources}
 
     async def ports(self, name: str) -> list[int]:
-        """Returns those of the next response, which must be the assignment of this target."""
+        """Returns the ports in the next response, which must be the endpoint assignment of the target `name`."""
         return [port for each in localities((await self.next())[name]) for port in each.ports]

@@ -1,4 +1,4 @@
-"""Makes every call of py-consul; see test_every_call.py. Prints the library's calls, and what became of each row."""
+"""Makes every call of py-consul for test_every_call.py. Prints the calls' names and the outcome of each of ROWS."""
 
 import base64
 import contextlib
@@ -23,7 +23,7 @@ class Begun(Exception):
 
 
 def monitor(call):
-    """The library waits for the end of the log, so only its beginning is awaited."""
+    """Tests the call that streams the log. Aborts when the response begins, as py-consul would wait for its end."""
 
     def begun(response, **_):
         response.raise_for_status()
@@ -64,7 +64,7 @@ def session():
 
 
 def without_gossip(*given):
-    """The row of a call of the keyring, which fails as it does with Consul without encryption."""
+    """Returns a row for a keyring call, which must fail as it does on a Consul without gossip encryption."""
 
     def row(call):
         try:
@@ -76,11 +76,11 @@ def without_gossip(*given):
 
 
 def refused(*rows):
-    """Rows of calls whose arguments are all texts, and that have no result to look at."""
+    """Returns rows for calls that have no result to check. Each string has a call's name and its arguments."""
     return {name: lambda f, given=given: f(*given) for name, *given in map(str.split, rows)}
 
 
-# Each row gets its call, and returns something true if the result is right.
+# Each row is a function that gets the library's method, and returns a true value if the method's result is right.
 ROWS = {
     "kv.put": lambda f: f("app/a", "1"),
     "kv.get": lambda f: f("app/a")[1]["Value"] == b"1",
@@ -222,7 +222,7 @@ ROWS = {
 
 
 def calls_in(part, path="", seen=None):
-    """Yields the public methods of the parts of a client. A part with two names has the first."""
+    """Yields the public methods of a client's API objects. An object with two names appears only under the first."""
     seen = {id(part)} if seen is None else seen
     for name, each in vars(part).items():
         if type(each).__module__.startswith("consul.api.") and id(each) not in seen:

@@ -70,7 +70,8 @@ async def main() -> None:
                 await report(f"{user} {call.__name__}", call(client))
             await report(f"{user} defragment", client.defragment())
             if user == "root":
-                # The other rights of users depend on the version of etcd.
+                # Only root makes these calls, because the rights of other users to make them depend on the version of
+                # etcd.
                 for call in (status, raise_alarm, list_alarms, put, disarm, disarm, put):
                     await report(call.__name__, call(client))
     for user, password in (("ann", "b"), ("nobody", "a"), ("", "")):

@@ -20,7 +20,8 @@ def report(name: str, call: Callable[..., Any], *arguments: Any) -> None:
     try:
         result = call(*arguments)
     except Exception as error:
-        # Errors that have no class in this library are those of gRPC, whose text has several lines.
+        # The library passes on the gRPC errors for which it has no class. Their full text has several lines, so take
+        # only the details.
         text = error.details() if isinstance(error, grpc.RpcError) else str(error)
         result = [type(error).__name__, text]
     print(json.dumps({name: result}), flush=True)
@@ -76,7 +77,7 @@ for user, password in USERS:
         report(f"{user} {call.__name__}", call, client)
     report(f"{user} defragment", defragment, client)
     if user == "root":
-        # The other rights of users depend on the version of etcd.
+        # Only root makes these calls, because the rights of other users to make them depend on the version of etcd.
         for call in (status, raise_alarm, list_alarms, put, disarm, disarm, put):
             report(call.__name__, call, client)
     client.close()

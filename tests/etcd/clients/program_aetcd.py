@@ -1,4 +1,4 @@
-"""Uses the client library aetcd. Run as `python program_aetcd.py HOST:PORT`; its parent sends and gets lines."""
+"""Uses the library aetcd. A test runs `python program_aetcd.py HOST:PORT`, and exchanges lines with it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Uses the client library etcd3. Run as `python program_etcd3.py HOST:PORT`; its parent sends and gets lines."""
+"""Uses the library etcd3. A test runs `python program_etcd3.py HOST:PORT`, and exchanges lines with it."""
 
 from __future__ import annotations
 

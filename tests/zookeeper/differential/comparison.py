@@ -1,7 +1,7 @@
-"""Runs a program on one system, and compares the results of two.
+"""Runs a program against ZooKeeper or against our nodes, and compares the results of the two systems.
 
-Times, zxids and the ids of sessions can't be equal. Zxids are compared by their order, sessions by their numbers in the
-program, and times must belong to the zxids.
+Times, zxids and session ids differ between the systems. So zxids are compared by their order, and sessions by their
+numbers in the program. Times must only be consistent with the zxids.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ CLOSED = asyncio.IncompleteReadError, ConnectionError
 SYNC = Op.SYNC, fields(b"/")
 
 Trace = list[list[Any]]
-"""What was received in each step, and at the end."""
+"""The replies and events that were received in each step, and at the end of the program."""
 
 
 class TooSlow(Exception):
-    """A session that is to expire may have done so too early."""
+    """The run was so slow that the session of an `Expire` step may have expired too early."""
 
 
 class Run:
@@ -63,7 +63,7 @@ class Run:
     async def _run(self, step: Step) -> list[Any]:
         if isinstance(step, Expire):
             return await self._expire(step)
-        # The sync brings the events of all earlier steps.
+        # After a sync, the session has received the events of all earlier steps.
         session, received = await self._connected(step.session)
         received += await session.ask(SYNC)
         if isinstance(step, Ask):
@@ -74,7 +74,8 @@ class Run:
             return received
         self._sessions[step.session] = None
         received += await self._catch_up()
-        # Whether a session is told of the deletion of its own znodes is left open.
+        # Keep only the reply, because it is unspecified whether a closing session gets events for the deletion of its
+        # own znodes.
         received.append((await session.ask((Op.CLOSE_SESSION, b"")))[-1])
         return received + await self._after_end(session)
 
@@ -129,7 +130,10 @@ class Run:
         return received + await self._after_end(session)
 
     async def _after_end(self, session: Session) -> list[Any]:
-        """The znodes of a session are deleted in no particular order, and it can't be resumed."""
+        """Returns the events that a session's end caused, and the result of trying to resume the session.
+
+        The events are sorted, because the session's znodes are deleted in no particular order.
+        """
         events = [sorted(each[:-1]) for each in await self._catch_up()]
         return [events, await self._connect(session)]
 
@@ -154,7 +158,7 @@ class Run:
 
 
 def differences(program: list[Step], theirs: Trace, ours: Trace) -> Iterator[str]:
-    """Yields the steps with different results. Our events may come before replies that theirs follow."""
+    """Yields the steps whose results differ. Our events may arrive earlier than ZooKeeper's, but not later."""
     for number, (step, their, our) in enumerate(zip([*program, "end"], theirs, ours, strict=True)):
         (their_events, their_places, their_rest), (events, places, rest) = (
             _split(their),
@@ -178,7 +182,7 @@ def differences(program: list[Step], theirs: Trace, ours: Trace) -> Iterator[str
 
 
 def _split(received: list[Any]) -> tuple[list[Event], list[int], list[Any]]:
-    """Returns the events, how many other things came before each, and those things."""
+    """Returns the events in `received`, the number of other items before each event, and the other items."""
     events, places, rest = [], [], []
     for each in received:
         if isinstance(each, Event):

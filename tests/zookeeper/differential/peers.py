@@ -18,7 +18,7 @@ DEBIAN_JAR = Path("/usr/share/java/zookeeper.jar")
 START_S = 120.0
 SESSION_TIMEOUT_MS_MAX = 600_000
 NEVER_MS = 86_400_000
-"""The period in which both systems remove containers and TTL nodes, so that neither does during a program."""
+"""The cleanup interval for container and TTL znodes. It is so long that no cleanup happens during a program."""
 
 
 def class_path(source: str) -> str:

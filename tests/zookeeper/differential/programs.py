@@ -64,7 +64,7 @@ class Close:
 
 @dataclass(frozen=True)
 class Expire:
-    """A further session sends requests, and then nothing until it has expired."""
+    """An additional session sends requests, and then stays silent until it has expired."""
 
     requests: list[Body]
 
@@ -73,10 +73,10 @@ Step = Ask | Leave | Close | Expire
 
 
 class Writer:
-    """Writes the program of a seed. `modern`: for ZooKeeper 3.9.6 or later, whose behaviour we have.
+    """Generates a program from a seed. Set `modern` for ZooKeeper 3.9.6 or later, whose behaviour our nodes match.
 
-    Earlier ones don't check the ACL for `exists` and restored watches, return no stat for a create in a multi, keep
-    only one kind of watch for each path and connection, and find the watches of others in `checkWatches`.
+    Earlier versions don't check the ACL for `exists` and restored watches, return no stat for a create in a multi, keep
+    only one kind of watch for each path and connection, and find the watches of other clients in `checkWatches`.
     """
 
     def __init__(self, seed: int, root: bytes, *, modern: bool) -> None:
@@ -110,11 +110,12 @@ class Writer:
             ]
             return Leave(session, tuple(map(sorted, lists)))
         if dice < 0.08 + self._acl_share / 2:
-            # ZooKeeper takes this request at once, whatever is in progress.
+            # Send this request alone, because ZooKeeper handles it at once, ahead of requests that are in progress.
             return Ask(session, [messages.auth(b"digest", self._choice(SECRETS))])
         requests = [self._request() for _ in range(self._choice([1, 1, 2, 3, 8]))]
         if self._chance() < self._acl_share:
-            # Last, because ZooKeeper checks later writes against the old ACL while this one is in progress.
+            # SET_ACL comes last, because ZooKeeper checks later writes against the old ACL while SET_ACL is in
+            # progress.
             requests.append((Op.SET_ACL, fields(self._path(), self._acl(1), self._version())))
         return Ask(session, requests)
 
@@ -152,7 +153,7 @@ class Writer:
 
     def _multi(self) -> Body:
         if self._chance() < 0.4:
-            # Likely to succeed, and changes one znode several times.
+            # Build a multi that is likely to succeed, and that changes one znode several times.
             path = self._path(odd=0, keep_root=True)
             create, delete = messages.create(path, b"x"), messages.delete(path)
             change, child = messages.set_data(path, None), messages.create(path + b"/a", flags=2)

@@ -29,7 +29,7 @@ class Session:
     """A session, over one connection at a time."""
 
     def __init__(self, timeout_ms: int, event_zxids: bool) -> None:
-        """`event_zxids`: whether events keep their zxids, which ZooKeeper sends since 3.9."""
+        """`event_zxids` says whether to keep the zxids of events, which ZooKeeper sends since 3.9."""
         self._event_zxids = event_zxids
         self.id = self.zxid = 0
         self._timeout_ms = timeout_ms
@@ -110,7 +110,7 @@ def _names(frame: Reader) -> list[bytes]:
 
 
 def _acl(frame: Reader) -> list:
-    """Sorted, because ZooKeeper replaces `auth` with identities in no particular order."""
+    """Reads an ACL and sorts it, because ZooKeeper replaces `auth` with identities in no particular order."""
     return sorted(frame.vector(lambda entry: (entry.int32(), entry.string(), entry.string())))
 
 
