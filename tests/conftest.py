@@ -20,7 +20,7 @@ from tests.support.thoroughness import share
 
 pytest_plugins = ["tests.parts.skips", "tests.parts.selection"]
 
-# The duration of a single example has no meaning on a busy machine.
+# Hypothesis gets no deadline, because the duration of a single example means nothing on a busy machine.
 settings.register_profile(
     "coordinator",
     max_examples=share(100),
@@ -30,12 +30,12 @@ settings.register_profile(
     derandomize=bool(os.environ.get("SEED")),
 )
 settings.load_profile("coordinator")
-# Any failing example detects a mutation, and shrinking it can take minutes.
+# Mutation tests skip shrinking: any failing example detects a mutation, and shrinking can take minutes.
 settings.register_profile(
     "mutations", settings.get_profile("coordinator"), phases=[Phase.explicit, Phase.generate]
 )
 
-# structlog's own format of tracebacks takes 50 ms for each.
+# Use plain tracebacks, because structlog's default formatter takes 50 ms per traceback.
 structlog.configure(
     processors=[
         *structlog.get_config()["processors"][:-1],
@@ -48,12 +48,13 @@ structlog.configure(
 for _name in [name for name in os.environ if name.startswith("COORDINATOR_")]:
     if _name not in ("COORDINATOR_GRPC_HOST", "COORDINATOR_TRANSPORT"):
         del os.environ[_name]
-# Nor must the contexts of the user who runs them. No file can have this path.
+# Hide the developer's coordctl contexts too, by naming a path at which no file can exist.
 os.environ["COORDINATOR_CONTEXTS"] = os.path.join(os.devnull, "contexts.json")
-# Programs must flush their output themselves.
+# Keep output buffered, so that tests notice a program that does not flush its output.
 os.environ.pop("PYTHONUNBUFFERED", None)
 
-# Programs such as nohup start the tests with ignored signals, which child processes would inherit.
+# Restore the default signal handlers. Programs such as nohup start the tests with ignored signals, which child
+# processes would inherit.
 for _number, _action in (
     (signal.SIGINT, signal.default_int_handler),
     (signal.SIGHUP, signal.SIG_DFL),
@@ -63,16 +64,16 @@ for _number, _action in (
         signal.signal(_number, _action)
 
 WAITING = Path(__file__).parent / "cluster"
-"""Its tests mostly wait for other processes."""
+"""The folder whose tests mostly wait for other processes."""
 
 LONGEST = Path(__file__).parent / "test_docs.py"
 WAITING_END = 0.8
-"""The files that wait are spread over this share of all files."""
+"""The files in `WAITING` are spread from the start of the run up to this fraction of it."""
 
 
 @pytest.fixture
 def front_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For tests that fork beside a server, or use HTTP/1.1 on the client port: grpcio's server supports neither."""
+    """Selects the default gRPC server, because grpcio's supports neither forking nor HTTP/1.1 on the client port."""
     monkeypatch.setattr("tests.support.hosts.HOST", "front")
     monkeypatch.setenv("COORDINATOR_GRPC_HOST", "front")
 
@@ -84,7 +85,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def places_of(paths: Iterable[Path]) -> dict[Path, float]:
-    """Returns the position of each file, so that files that wait and files that compute run at the same time."""
+    """Returns each file's position in the run, so that mostly idle tests run in parallel with CPU-bound tests."""
     waiting: dict[Path, None] = {}
     computing: dict[Path, None] = {}
     for path in paths:
@@ -109,7 +110,7 @@ def pytest_collection() -> Generator[None, object, object]:
 def pytest_make_collect_report(
     collector: pytest.Collector,
 ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    """Each process imports the files in its own order, so that in a new clone only one of them compiles a file."""
+    """Shuffles the import order of each xdist worker, so that in a fresh clone only one worker compiles each file."""
     report = yield
     if isinstance(collector, pytest.Directory) and hasattr(collector.config, "workerinput"):
         random.Random(collector.config.workerinput["workerid"]).shuffle(report.result)
@@ -118,11 +119,11 @@ def pytest_make_collect_report(
 
 STUCK_S = 15.0
 """How long a test may still run after its timeout. The timeout is a signal, which Python only handles between two
-bytecode instructions; uvloop's `close()` blocks it until everything is closed.
+bytecode instructions; uvloop's `close()` blocks the signal until everything is closed.
 """
 
 STDERR = pytest.StashKey[int]()
-"""The real stderr: captured output is lost when the process exits at once."""
+"""The descriptor of the real stderr, which is needed because captured output is lost if the process exits abruptly."""
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -1,4 +1,4 @@
-"""The defaults in the manual are those of the code: in the table "Expiry and timeouts", and in sentences."""
+"""The defaults that the manual gives, in the table "Expiry and timeouts" and in its prose, match the code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ports that tests get for their servers, and the address at which they expect to be refused."""
+"""Tests the helpers that provide free ports for test servers, and an address that refuses connections."""
 
 from __future__ import annotations
 

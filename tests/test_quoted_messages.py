@@ -1,4 +1,4 @@
-"""The messages that the pages on troubleshooting quote exist in the source, so that a search for one finds its page."""
+"""Each message that the troubleshooting pages quote exists in the source, so users who search for it find the page."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from tests.cluster.harness import Cluster
 def hosted_node(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Node]:
-    """A node, with each of the gRPC servers."""
+    """Provides a node. Each test runs once with each of the two gRPC server implementations."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("COORDINATOR_GRPC_HOST", request.param)
         yield from _run(tmp_path_factory)

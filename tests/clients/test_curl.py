@@ -1,4 +1,4 @@
-"""curl with the client port: HTTP/1 and HTTP/2, plain requests and gRPC calls."""
+"""Tests curl against a node's client port: HTTP/1 and HTTP/2, plain requests and gRPC calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Workers of uWSGI, gunicorn and Celery inherit a client: no write is lost, a lock has one holder, views follow."""
+"""Tests workers of uWSGI, gunicorn and Celery that inherit a client through a fork.
+
+No write is lost, a lock has only one holder, and views keep receiving changes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The blocking client works with gevent and eventlet, whether they patch the program before its import or after."""
+"""The blocking client works with gevent and eventlet, whether it is imported before or after monkey patching."""
 
 from __future__ import annotations
 

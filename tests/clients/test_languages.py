@@ -1,4 +1,7 @@
-"""The services and callers of examples/ in Node, Go and Java, and over gRPC, beside Python's, while nodes fail."""
+"""Runs the example services and callers of all languages together while nodes fail.
+
+The programs are in examples/. They use Python, Node, Go and Java, and some use gRPC.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cost of ten thousand streams on one connection and of five thousand connections, also for other clients."""
+"""Tests the cost of 10,000 streams on one connection and of 5,000 connections, and the effect on other clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tools of nghttp2 with the client port: correct frames, and many calls on many connections."""
+"""Runs nghttp2's tools against the client port, to check frames and to make many calls on many connections."""
 
 from __future__ import annotations
 

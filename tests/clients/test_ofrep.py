@@ -1,4 +1,4 @@
-"""The published OFREP providers for Python, Node.js and browsers, with a node."""
+"""Tests the published OFREP (OpenFeature) providers for Python, Node.js and browsers against a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The provider for Python, with the scenarios that OpenFeature uses to test evaluators of flagd's format."""
+"""Runs OpenFeature's test scenarios for flagd evaluators against our OpenFeature provider for Python."""
 
 from __future__ import annotations
 

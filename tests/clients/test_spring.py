@@ -1,4 +1,4 @@
-"""Spring programs: a Config Server as the reference, and a program that gets its configuration from a node."""
+"""Compares a node with a real Spring Config Server, and runs a Spring program that is configured by a node."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Python programs get the settings that a real Spring Boot program gets of the same documents.
+"""Python programs get the same settings from configuration documents as a real Spring Boot program does.
 
-SEED=N chooses other cases.
+Set `SEED` to generate other cases.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Clusters for tests: a separate one for each test that harms nodes, and a shared one for the others."""
+"""Cluster fixtures. A test that disrupts nodes gets its own cluster; the other tests of a file share one."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOG_LINES_SHOWN = 60
 
 @pytest.fixture
 def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """Three nodes for one test, which may harm them. After the test, all nodes must have the same state."""
+    """Three nodes for one test, which may disrupt them. After the test, all nodes must have the same state."""
     yield from run_cluster(tmp_path / "cluster", request)
 
 
@@ -24,14 +24,14 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
 def shared_cluster(
     tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
-    """Three nodes for all tests of a file. Each test uses its own keys, and harms no node."""
+    """Three nodes for all tests of a file. Each test uses its own keys, and disrupts no node."""
     yield from run_cluster(tmp_path_factory.mktemp("shared") / "cluster", request)
 
 
 def run_cluster(
     path: Path, request: pytest.FixtureRequest, spawn: Spawn = nursery.spawn
 ) -> Iterator[Cluster]:
-    """`spawn` is the function that starts a node."""
+    """Yields a cluster of three nodes, and prints their logs if a test fails. `spawn` starts a node."""
     cluster = Cluster(path, spawn)
     failed_before = request.session.testsfailed
     try:

@@ -1,4 +1,4 @@
-"""Clusters of real nodes for tests, each node in its own process, started like those of scripts/cluster."""
+"""Runs clusters of real nodes for tests. Each node is a process, started as scripts/cluster would start it."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ class Cluster:
         self._lock = threading.RLock()
 
     def start(self, nodes: int = 3, wait: bool = True, tls: bool | None = None) -> None:
-        """Starts or restarts all nodes, and waits until they have a leader. `tls`: see `LocalCluster.start`."""
+        """Starts or restarts all nodes, and waits until they have a leader. For `tls`, see `LocalCluster.start`."""
         with self._lock:
             fresh = not self._cluster.folder.exists
-            # Includes space for a node that joins.
+            # Reserve ports for one more node, which may join later.
             self._cluster.start(nodes, find_base_port(nodes + 1) if fresh else None, tls)
             if tls is not None:
                 self._probe.__exit__(None, None, None)
@@ -46,7 +46,7 @@ class Cluster:
             self._cluster.stop()
 
     def close(self) -> None:
-        """Ends everything that belongs to this object, including all nodes."""
+        """Stops all nodes, and closes the connections to them."""
         self.stop()
         self._probe.__exit__(None, None, None)
 
@@ -73,12 +73,15 @@ class Cluster:
             self._cluster.restart(i)
 
     def join(self, i: int | None = None) -> Node:
-        """Starts a node that was added as a member: a new one, or node `i`, which has ended, without its data."""
+        """Starts a node that was added as a member.
+
+        Without `i`, the node is new. Otherwise the stopped node `i` starts again without its data.
+        """
         with self._lock:
             return self._cluster.join(i)
 
     def forget(self, i: int) -> None:
-        """Ignores a node, which has ended, from now on."""
+        """Stops managing node `i`, which must have exited."""
         with self._lock:
             self._cluster.forget(i)
 
@@ -88,7 +91,7 @@ class Cluster:
             self._cluster.move(i, peer)
 
     def use_one_port(self, hosts: Sequence[str]) -> int:
-        """Restarts the nodes at these hosts with the same client port, as on separate machines; returns it."""
+        """Restarts the nodes on these hosts with one client port, as on separate machines; returns the port."""
         port, folder = self.endpoints[0].rpartition(":")[2], self._cluster.folder
         self.stop()
         with self._lock, folder.locked():
@@ -134,7 +137,7 @@ class Cluster:
         return path.read_text(errors="replace") if path.exists() else ""
 
     def wait_ready(self) -> int:
-        """Waits until all running nodes agree on a leader; returns its number."""
+        """Waits until all running nodes agree on a leader; returns the leader's number."""
         with self._lock:
             name = self._cluster.wait_leader()
         return self._number(name)
@@ -142,7 +145,7 @@ class Cluster:
     def wait_accounts(self) -> None:
         """Waits until users and roles can be added, which requires that all members are known to support them.
 
-        From then on, changes also have a time.
+        From then on, changes of keys also have a timestamp, which is what this method polls for.
         """
 
         def known() -> bool:
@@ -160,7 +163,7 @@ class Cluster:
             wait_until(known, 60.0, lambda: "no users can be added")
 
     def leader(self, timeout_s: float = 15.0) -> int:
-        """Returns the number of the node that reports to lead the newest known term."""
+        """Returns the number of the node that reports being the leader of the newest known term."""
         found: list[cluster_pb2.StatusResponse] = []
 
         def one_leads() -> bool:

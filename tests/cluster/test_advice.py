@@ -1,4 +1,4 @@
-"""An operator who does exactly what is printed keeps all that the files allow, and is told of every loss."""
+"""An operator who follows the printed recovery steps keeps all recoverable data, and is told of every loss."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Both bridges, and an import, between two nodes, each with an authority, client certificates and users of its own."""
+"""Runs both bridges and an import between two nodes that each have their own CA, client certificates and users."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Whatever happens to programs, connections and nodes, calls reach exactly the instances that should get them.
 
-Each step changes many instances at once. The test then waits until every caller reaches those that the model allows.
-The seed determines the steps, but not their timing. The model holds for any timing: a session that a busy machine
-lets expire must change nothing in the end.
+Each step changes many instances at once. The test then waits until every caller reaches the instances that a model of
+the expected state allows. The seed determines the steps, but not their timing. The model holds for any timing: if a
+session expires because the machine is busy, the final result must be the same.
 """
 
 from __future__ import annotations

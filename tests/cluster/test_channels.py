@@ -1,4 +1,4 @@
-"""Channels while real nodes are killed and paused."""
+"""Tests publish/subscribe channels while real nodes are killed and paused."""
 
 from __future__ import annotations
 

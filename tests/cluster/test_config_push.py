@@ -1,4 +1,4 @@
-"""Files of settings and flags meet the schemas and permissions of real nodes."""
+"""Tests pushing files of settings and flags to real nodes that enforce schemas and permissions."""
 
 from __future__ import annotations
 

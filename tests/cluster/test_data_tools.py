@@ -1,7 +1,7 @@
-"""The tools that move, restore and delete data, in random order, while others write, and paused or killed halfway.
+"""Runs the tools that move, restore and delete data in random order, while other clients write.
 
-After each, only keys that it was asked to change have changed, no secret can be read, and exit code 0 means that all is
-done. `SEED` repeats a run.
+The tools are also paused or killed halfway. After each run of a tool, only the keys that it was asked to change have
+changed, no secret can be read, and exit code 0 means that the tool has finished its work. Set `SEED` to repeat a run.
 """
 
 from __future__ import annotations

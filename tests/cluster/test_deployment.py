@@ -1,7 +1,8 @@
-"""The life of a cluster on three machines, by the code blocks of the manual that have the word `ssh`.
+"""Operates a cluster on three simulated machines by running the manual's code blocks that are marked `ssh`.
 
-`coordinator init` is newer than the last release, so the life begins with a cluster of that release that was set up by
-hand. It is upgraded and backed up. Then its machines are lost, and its data moves to a cluster from `init`.
+`coordinator init` is newer than the last release, so the test begins with a cluster of that release that was set up by
+hand. The cluster is upgraded and backed up. Then its machines are lost, and its data moves to a cluster created by
+`init`.
 """
 
 from __future__ import annotations

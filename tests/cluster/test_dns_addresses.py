@@ -1,4 +1,4 @@
-"""A node or an agent that listens on all addresses answers UDP from the address that was asked."""
+"""A node or an agent that listens on all addresses sends each UDP answer from the address that got the query."""
 
 import socket
 import subprocess

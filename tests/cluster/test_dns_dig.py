@@ -1,6 +1,6 @@
 """DNS of real nodes, queried with `dig`, whose parser is independent of the library in the other tests.
 
-It belongs to the package bind9-dnsutils of Debian and Ubuntu.
+`dig` is in the package bind9-dnsutils of Debian and Ubuntu.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A person's change of a key with coordctl keeps the key in its session, or says that it does not."""
+"""When a user edits a key with coordctl, the key stays attached to its session, or coordctl reports otherwise."""
 
 from __future__ import annotations
 

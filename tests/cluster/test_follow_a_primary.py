@@ -1,4 +1,4 @@
-"""The programs of docs/guides/follow-a-primary.md on three nodes, judged by what callers see while primaries fail."""
+"""Runs the programs of docs/guides/follow-a-primary.md, and checks what callers see while primaries fail."""
 
 from __future__ import annotations
 

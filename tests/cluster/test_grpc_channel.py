@@ -1,4 +1,4 @@
-"""Channels under constant load while real servers start, drain, stop and are killed."""
+"""Tests gRPC channels under constant load while real servers start, drain, stop and are killed."""
 
 from __future__ import annotations
 

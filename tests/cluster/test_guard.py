@@ -1,4 +1,4 @@
-"""The guard keeps and marks instances that all vanish at once, until their programs register again."""
+"""If all instances of a service vanish at once, the guard keeps and marks them until they register again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Held registrations on real nodes: through proxies, with curl, and from a machine that dies."""
+"""Tests held registrations, which last as long as a request stays open, on real nodes.
+
+The requests come through proxies, from curl, and from a machine that dies.
+"""
 
 from __future__ import annotations
 

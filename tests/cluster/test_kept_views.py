@@ -1,4 +1,4 @@
-"""Views that are kept in a file while real nodes and programs end. Programs always have an address to call."""
+"""Service views that are saved in a file give programs an address to call, even while the real nodes are down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client with one endpoint for all nodes leaves a bad node behind it, and stays within the limits of proxies."""
+"""A client behind a load balancer moves away from a faulty node, and stays within the limits of proxies."""
 
 from __future__ import annotations
 

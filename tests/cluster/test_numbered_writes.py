@@ -1,4 +1,4 @@
-"""Numbered writes while their leader is killed: each is applied once, and its result arrives."""
+"""Each numbered write is applied once, and its result reaches the client, even if the leader is killed."""
 
 from __future__ import annotations
 

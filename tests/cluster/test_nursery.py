@@ -1,4 +1,4 @@
-"""Nodes end with the tests that started them, even if those are killed."""
+"""Nodes exit with the test process that started them, even if that process is killed."""
 
 import signal
 import subprocess

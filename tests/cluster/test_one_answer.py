@@ -1,7 +1,7 @@
 """Every interface of every node gives callers the same endpoints, and the same index, also after restarts.
 
-A seeded program writes random keys of services. What callers should get is computed here, from the rule in the manual.
-Each endpoint has a port of its own, by which it is recognised. Nothing connects to it.
+A seeded program writes random service keys. The test computes the expected endpoints from the rule in the manual. Each
+endpoint is identified by a unique port, to which nothing connects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An instance that is registered through any interface is found through all of them, and its removal too."""
+"""When an instance is registered or removed through any interface, all interfaces show the change."""
 
 from __future__ import annotations
 

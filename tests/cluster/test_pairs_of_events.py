@@ -1,7 +1,8 @@
-"""An instance's state follows one rule, in every interface and after any two events. The test judges by calls.
+"""An instance's state follows the same rule in every interface, after any two events.
 
-A cell is one interface with an ordered pair of events. It has a service of its own, so many cells run at once in one
-cluster. After each thing that happens, the cell waits until the catalog and the calls agree with `instance_rule.Model`.
+A *cell* combines one interface with an ordered pair of events. Each cell has its own service, so many cells run at once
+in one cluster. After each event, the cell waits until both the catalog and real calls to the service agree with
+`instance_rule.Model`.
 """
 
 from __future__ import annotations

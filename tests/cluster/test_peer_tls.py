@@ -1,4 +1,4 @@
-"""TLS between members: which ones are accepted, and how a running cluster gets certificates or replaces them.
+"""Tests TLS between members: which members are accepted, and how a running cluster gets or replaces certificates.
 
 Clients write all the time, and no write may fail. test_shared_network.py does the same on several machines.
 """

@@ -1,4 +1,4 @@
-"""With the files of deploy/ and the manual's settings, trouble of a proxy or a node unlists no instance."""
+"""With the proxy configurations of deploy/ and the manual's settings, a failing proxy or node removes no instance."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real nodes are restored under running clients of every protocol that has sessions."""
+"""Real nodes are restored from a backup while clients of every protocol that has sessions keep running."""
 
 from __future__ import annotations
 

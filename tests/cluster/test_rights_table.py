@@ -1,4 +1,4 @@
-"""Each row of the table in docs/reference/rights.md, on a real node: its grant is needed, and is enough."""
+"""Checks on a real node that each grant in the table of docs/reference/rights.md is necessary and sufficient."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members on separate machines get TLS and a new authority, and refuse strangers, while programs use them.
+"""Members on separate machines turn on TLS, change their CA and refuse outsiders, while programs use them.
 
 Each machine is a network namespace. The programs write, read, watch and keep sessions, and nothing may fail.
 """

@@ -1,6 +1,6 @@
-"""The table of docs/reference/signals.md, with real processes.
+"""Checks the table of signals in docs/reference/signals.md with real processes.
 
-tests/unit/cli/ has the commands that pass signals on to a child.
+The commands that forward signals to a child process are tested in tests/unit/cli/.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `drain_on_sigterm` does in programs of every shape. test_rolling_deployment.py has the callers' side."""
+"""Tests `drain_on_sigterm` in many kinds of programs. test_rolling_deployment.py tests what callers see."""
 
 from __future__ import annotations
 

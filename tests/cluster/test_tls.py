@@ -1,4 +1,4 @@
-"""A cluster that requires client certificates: which clients are accepted, and the errors of the others."""
+"""Tests which clients a cluster accepts if it requires client certificates, and which errors refused clients get."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Revoking certificates, replacing the authority and regaining root, on real nodes with the folders of `init`."""
+"""Tests revoking certificates, replacing the CA and regaining root on real nodes set up by `coordinator init`."""
 
 from __future__ import annotations
 

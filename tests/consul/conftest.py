@@ -11,7 +11,7 @@ from tests.consul.servers import Api, real_consul
 
 
 def api_of(cluster: Cluster, number: int = 1) -> Api:
-    """Returns Consul's API on a node."""
+    """Returns a client for the Consul API of one of our nodes."""
     gateways = cluster.nodes[number - 1].gateways
     return Api(gateways["consul"], gateways["dns"])
 
@@ -24,7 +24,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
 
 @pytest.fixture(scope="module")
 def ours(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    """One node."""
+    """Provides a client for the Consul API of a single Coordinator node."""
     cluster = Cluster(tmp_path_factory.mktemp("ours"))
     try:
         cluster.start(1)

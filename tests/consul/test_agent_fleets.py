@@ -1,6 +1,7 @@
-"""The same files and programs run beside Consul's agents and beside ours, and the catalogs stay the same.
+"""Consul's agents and ours produce the same catalog from the same configuration files and programs.
 
-Each fleet has a network of its own, with three servers and two hosts. Only there are Consul's default ports used.
+Each of the two fleets runs in its own network, with three servers and two hosts. Consul's default ports are used only
+inside these networks.
 """
 
 import json

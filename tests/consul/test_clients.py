@@ -1,7 +1,7 @@
 """Unmodified clients work while nodes are killed.
 
-Each program first tries single calls. Then three workers raise the key `counter` by a read and a write, which only a
-lock keeps apart, and print each number, until the program's input ends.
+Each program first tries single calls. Then three workers increment the key `counter` and print each number, until the
+program's input ends. An increment is a read followed by a write, so only a lock prevents lost updates.
 """
 
 import json

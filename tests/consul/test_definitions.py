@@ -1,6 +1,7 @@
-"""Consul's agent and ours get the same definitions of services, and accept, list and resolve the same.
+"""Given the same service definitions, Consul's agent and ours accept, list and resolve the same services.
 
-Each value below is tried alone, and then in seeded combinations. Checks point to a port that the test holds.
+Each value below is tried alone, and then in seeded combinations. Health checks point to a port that the test has
+reserved.
 """
 
 import json

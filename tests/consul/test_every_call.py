@@ -1,6 +1,7 @@
-"""Every call of py-consul and node-consul works through an agent, or gets status 501 and is in the manual.
+"""Every call of py-consul and node-consul works through an agent, or gets status 501 as the manual documents.
 
-The programs find the calls of their library by introspection, and have a row for each, which checks its result.
+The test programs find the calls of their library by introspection. For each call, they have a table row that checks the
+result.
 """
 
 import json

@@ -1,6 +1,7 @@
 """Runs random programs on a real Consul and on our node, and compares every reply and index.
 
-PROGRAMS sets their number, SEED the first seed. A program with different results prints its seed and its requests.
+`PROGRAMS` sets the number of programs, and `SEED` the first seed. If the results of a program differ, its seed and its
+requests are printed.
 """
 
 import os

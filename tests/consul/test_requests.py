@@ -1,4 +1,4 @@
-"""Mistaken requests get the same status as from a real Consul, and the same text where clients may look at it."""
+"""Invalid requests get the same status as from a real Consul, and the same error text if clients may rely on it."""
 
 import pytest
 

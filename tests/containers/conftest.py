@@ -1,4 +1,4 @@
-"""The image, built once."""
+"""Builds the container image once for all tests."""
 
 from __future__ import annotations
 

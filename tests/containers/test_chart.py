@@ -1,4 +1,4 @@
-"""What the Helm chart renders, and which values it refuses."""
+"""Tests what the Helm chart renders, and which values it refuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What can be read off the files of deploy/."""
+"""Checks the files of deploy/ by reading them, without running a container."""
 
 from __future__ import annotations
 

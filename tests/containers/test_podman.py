@@ -1,4 +1,4 @@
-"""The image under a real engine: built with the manual's command, and run with the settings of the pods."""
+"""Builds the image with the manual's command, and runs it in Podman with the settings of the pods."""
 
 from __future__ import annotations
 

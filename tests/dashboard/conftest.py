@@ -20,12 +20,12 @@ ARGUMENTS = (
     "--disable-quic",
     "--disable-sync",
 )
-"""Without these, the browser connects with hosts of its maker."""
+"""Command-line flags that stop the browser from connecting to its vendor's servers."""
 
 TIMEOUT_MS = 20_000
 
 OTHER_DOCUMENT = "/livez"
-"""Any file of the same origin that is no page."""
+"""A path that has the same origin as the dashboard, but is not part of it."""
 
 EXPECTED = (
     "the server responded with a status of 4",
@@ -37,17 +37,17 @@ EXPECTED = (
     "net::ERR_INCOMPLETE_CHUNKED_ENCODING",
     "net::ERR_SOCKET_NOT_CONNECTED",
 )
-"""Expected messages of the browser about responses that tests cause, also by killing nodes."""
+"""Browser errors that are ignored because tests cause them on purpose, for example by killing nodes."""
 
 
 def find_browser() -> str | None:
-    """Returns the path of a browser; None: there is none."""
+    """Returns the path of a browser, or None if no browser is installed."""
     return next(filter(None, map(shutil.which, BROWSERS)), None)
 
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[object]:
-    """The browser, for the tests of a file: while it runs, this thread can have no other event loop."""
+    """Runs a browser for one test file only, because this thread can't run another event loop meanwhile."""
     path = find_browser()
     if path is None or not all(map(importlib.util.find_spec, PACKAGES)):
         pytest.skip(
@@ -65,7 +65,7 @@ def browser() -> Iterator[object]:
 def nodes(
     browser: object, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
-    """Three nodes for all tests of a file, which harm none. They only start if there is a browser."""
+    """Three nodes that the tests of a file share and must not disrupt. They start only if there is a browser."""
     yield from run_cluster(tmp_path_factory.mktemp("dashboard") / "cluster", request)
 
 
@@ -93,13 +93,13 @@ class Tab:
         self.page.on("dialog", self._answer)
 
     def _answer(self, dialog) -> None:
-        # The page itself opens no dialog of the browser, so it would be a value that ran as a program.
+        # The dashboard opens no other native dialog, so such a dialog means that a stored value ran as a script.
         if dialog.type != "beforeunload":
             self._errors.append(f"{dialog.type}: {dialog.message}")
         dialog.accept()
 
     def check(self) -> None:
-        """Fails if the browser reported an unexpected error since the last time."""
+        """Fails if the browser reported an unexpected error since the last check."""
         errors = [each for each in self._errors if not any(text in each for text in EXPECTED)]
         self._errors.clear()
         assert not errors
@@ -119,7 +119,7 @@ def visit(browser, address: str, **options) -> Iterator[object]:
 
 @pytest.fixture(scope="module")
 def tab(browser, nodes) -> Iterator[Tab]:
-    """The tab for most tests of a file: the first page of each new tab takes 2 s of CPU time."""
+    """A tab that most tests of a file share, because loading the first page in a new tab takes 2 s of CPU time."""
     context = browser.new_context(base_url=f"http://{nodes.nodes[0].client}")
     yield Tab(context)
     context.close()
@@ -129,7 +129,7 @@ def tab(browser, nodes) -> Iterator[Tab]:
 def page(tab) -> Iterator[object]:
     """The dashboard of the first node, without anything that earlier tests did there."""
     yield tab.page
-    # Another document, so that the next test loads the dashboard anew.
+    # Navigate away, so that the next test loads the dashboard anew.
     tab.page.goto(OTHER_DOCUMENT)
     tab.page.evaluate("localStorage.clear()")
     tab.check()

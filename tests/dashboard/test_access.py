@@ -1,4 +1,7 @@
-"""Users, roles, quotas, the audit log and webhooks; and what a user with few rights gets of these and of services."""
+"""Tests the dashboard's pages for users, roles, quotas, the audit log and webhooks.
+
+Also tests what a user with few rights sees on these pages and on the pages for services.
+"""
 
 from __future__ import annotations
 

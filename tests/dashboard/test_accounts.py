@@ -1,4 +1,4 @@
-"""Root edits users, roles and tokens; others get no such controls."""
+"""Root can edit users, roles and tokens in the dashboard; other users see no controls for that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operators change configuration and feature flags on the page, and go back."""
+"""Operators change configuration and feature flags in the dashboard, and roll their changes back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every dialog that previews a change refuses to make it once somebody else has changed what the dialog showed."""
+"""A dialog that previews a change refuses to apply it if somebody else has changed the previewed data meanwhile."""
 
 from __future__ import annotations
 

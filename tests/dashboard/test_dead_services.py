@@ -1,4 +1,4 @@
-"""A service whose programs are killed is red on every node, also after restarts, until it is dismissed."""
+"""Every node's dashboard shows a killed service in red until a user dismisses it, even after nodes restart."""
 
 from __future__ import annotations
 

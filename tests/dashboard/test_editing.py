@@ -1,6 +1,6 @@
-"""Values are edited safely: nothing is overwritten, and unchanged bytes stay the same.
+"""The dashboard's editor overwrites no concurrent change, and preserves the bytes that the user did not edit.
 
-The parts of the page that compute something for this are also tried with random input.
+The functions behind the editor, such as merging, are also tested with random input.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The page continues while nodes fail."""
+"""The dashboard keeps working while nodes fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""100,000 keys in one folder."""
+"""Tests the dashboard with 100,000 keys in one folder."""
 
 from __future__ import annotations
 

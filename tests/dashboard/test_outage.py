@@ -1,4 +1,4 @@
-"""Without a majority, every view says so, and shows what the node last knew."""
+"""When the cluster has lost its majority, every view says so, and shows the node's last known state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""People read the name of a service as it was registered: in every command and view, whichever interface did that."""
+"""Every command and view shows a service's name as it was registered, whichever interface registered it."""
 
 from __future__ import annotations
 

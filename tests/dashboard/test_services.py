@@ -1,4 +1,4 @@
-"""Services, their instances, and the page of one instance."""
+"""Tests the dashboard's pages for services, their instances, and a single instance."""
 
 from __future__ import annotations
 

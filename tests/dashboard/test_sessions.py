@@ -1,4 +1,4 @@
-"""Sessions, and the locks and elections of real clients."""
+"""Tests how the dashboard shows sessions, and the locks and elections of real clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Who uses a service, and the graph: as root, with few rights, with many services, and without a node."""
+"""Tests the dashboard's panel and graph of the subscribers of services.
+
+They are viewed as root, as a user with few rights, with many services, and while one node does not answer.
+"""
 
 from __future__ import annotations
 

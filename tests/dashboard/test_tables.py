@@ -1,4 +1,4 @@
-"""The tables on which Services, Machines, Config and Flags open, as root and with few rights."""
+"""Tests the overview tables of Services, Machines, Config and Flags, as root and as a user with few rights."""
 
 from __future__ import annotations
 

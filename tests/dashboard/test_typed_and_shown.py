@@ -1,4 +1,4 @@
-"""What a user types and sees is what is meant: in fields, filters, numbers and rules."""
+"""The dashboard's fields, filters, numbers and rules neither distort a user's input nor misrepresent the data."""
 
 from __future__ import annotations
 

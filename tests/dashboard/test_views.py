@@ -1,4 +1,4 @@
-"""Each view shows the cluster as it is, live, and can be used by everybody."""
+"""Each view of the dashboard shows the live state of the cluster, and is accessible, for example by keyboard."""
 
 from __future__ import annotations
 

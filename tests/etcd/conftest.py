@@ -14,18 +14,18 @@ from tests.etcd.node import node
 from tests.etcd.remote import Remote
 
 
-# The first test with the newest server includes its build.
+# The timeout is long because the first test with the newest etcd has to build it.
 @pytest.fixture(
     scope="session", params=["debian", pytest.param("newest", marks=pytest.mark.timeout(3_600))]
 )
 def server(request: pytest.FixtureRequest) -> str:
-    """The program of each etcd with which we compare."""
+    """The etcd executable to compare with. Each test runs with Debian's etcd and with the newest etcd."""
     return peers.newest() if request.param == "newest" else peers.DEBIAN
 
 
 @pytest.fixture
 def both(tmp_path: Path, server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[str, str]]:
-    """The addresses of a real etcd and of our node. Both are empty and check passwords quickly."""
+    """The addresses of a real etcd and of our node. Both are empty and use cheap password hashes."""
     monkeypatch.setenv("ETCD_BCRYPT_COST", "4")
     with peers.etcd(tmp_path / "etcd", server) as theirs, node(tmp_path / "ours") as ours:
         yield theirs, ours

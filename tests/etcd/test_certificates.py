@@ -1,4 +1,4 @@
-"""Compares who gets in, and as which user, for each file of authorities and each chain of a client."""
+"""Our node admits the same clients as etcd, as the same users, for each CA file and client certificate chain."""
 
 from __future__ import annotations
 

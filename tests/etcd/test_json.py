@@ -1,4 +1,4 @@
-"""Compares the JSON gateway with that of a real etcd."""
+"""Compares our JSON gateway with a real etcd's."""
 
 from __future__ import annotations
 

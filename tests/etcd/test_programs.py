@@ -1,7 +1,7 @@
 """Runs random programs on a real etcd and on our node, and compares every reply and every event.
 
-PROGRAMS sets their number, SEED the first seed. `python -m pytest tests/etcd` prints the seed of a program with
-different results.
+`PROGRAMS` sets the number of programs, and `SEED` the first seed. If the results of a program differ, `python -m pytest
+tests/etcd` prints its seed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Runs random programs against a real Eureka server and a node, and compares every response.
 
-`PROGRAMS` sets their number, and `SEED` the first one. What `comparable` and `outcome` leave out is listed in
-docs/reference/eureka.md.
+`PROGRAMS` sets the number of programs, and `SEED` the first seed. docs/reference/eureka.md lists the differences that
+`comparable` and `outcome` ignore.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Dead services in a cluster whose leader runs the last release, which knows nothing of them."""
+"""Dead services are recorded even if the leader runs the last release, which lacks that feature."""
 
 from __future__ import annotations
 

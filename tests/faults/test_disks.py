@@ -1,4 +1,4 @@
-"""Full disks and failing fsyncs. If this machine does not support them, the tests are skipped with a reason."""
+"""Tests the helpers that simulate full disks and failing fsyncs. Skipped if this machine can't run them."""
 
 from __future__ import annotations
 

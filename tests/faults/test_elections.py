@@ -1,4 +1,4 @@
-"""The measurement of elections."""
+"""Tests the tool in elections.py, which measures leader elections."""
 
 from __future__ import annotations
 

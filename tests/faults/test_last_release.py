@@ -1,4 +1,4 @@
-"""From the last release to this one, back, and forward again, node by node, while clients of both use the cluster."""
+"""Upgrades from the last release node by node, downgrades, and upgrades again, while old and new clients run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients take their streams to learners, and lose no session and no event when those fail."""
+"""Clients move their streams to learners, and lose no session and no event when the learners fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The proxies between members, and the disturbances that they cause."""
+"""Tests the proxies that inject network faults between members."""
 
 from __future__ import annotations
 

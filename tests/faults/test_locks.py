@@ -1,4 +1,4 @@
-"""A small run of contenders, and the detection of violations."""
+"""Runs the lock fault test with a few contenders, and checks that it detects violations."""
 
 from __future__ import annotations
 

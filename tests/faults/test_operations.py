@@ -1,7 +1,7 @@
 """An operator does all tasks in random order on simulated machines, and most commands are killed halfway.
 
-After each task, no acknowledged write is lost, what was revoked stays revoked, and every node can restart. `SEED`
-repeats the order and the steps at which commands are killed.
+After each task, no acknowledged write is lost, all revocations still hold, and every node can restart. Set `SEED` to
+repeat the order of the tasks and the steps at which commands are killed.
 """
 
 from __future__ import annotations

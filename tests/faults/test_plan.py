@@ -1,4 +1,4 @@
-"""The faults of rounds."""
+"""Tests how the faults for each round of a fault test are chosen."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restarting the nodes of a cluster one after the other, and the measurements of this."""
+"""Tests a rolling restart of a cluster, and how its effect on clients is measured."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""docs/guides/add-cache-servers.md with Redis and memcached: no call fails, and all callers agree on the keys."""
+"""Runs docs/guides/add-cache-servers.md with Redis and memcached.
+
+No call fails, and all callers agree on which server has each key.
+"""
 
 import contextlib
 import socket

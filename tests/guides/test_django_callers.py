@@ -1,4 +1,4 @@
-"""docs/guides/discovery.md with Django: which `Host` it accepts, and that its 404s eject no server."""
+"""Runs docs/guides/discovery.md with Django, to test which `Host` Django accepts and that a 404 ejects no server."""
 
 import os
 import socket

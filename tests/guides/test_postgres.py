@@ -1,4 +1,4 @@
-"""docs/guides/follow-a-primary.md with PostgreSQL: every order of a running caller succeeds, and none is lost."""
+"""Runs docs/guides/follow-a-primary.md with PostgreSQL: every write of a running caller succeeds and is kept."""
 
 import contextlib
 import json

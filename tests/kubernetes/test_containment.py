@@ -1,4 +1,4 @@
-"""The node stays apart from the machine that runs the tests."""
+"""The Kubernetes node is isolated from the machine that runs the tests."""
 
 from __future__ import annotations
 

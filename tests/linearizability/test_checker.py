@@ -1,4 +1,4 @@
-"""Histories that are known to be linearizable or not, and their descriptions."""
+"""Tests the checker, and its descriptions of results, on histories that are known to be linearizable or not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The models, used by one client at a time."""
+"""Tests the models of the linearizability checker with sequential operations."""
 
 from __future__ import annotations
 

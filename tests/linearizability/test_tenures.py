@@ -1,4 +1,4 @@
-"""The checks of locks find two holders, and nothing else."""
+"""The checks of lock histories detect two simultaneous holders, and accept correct histories."""
 
 import pytest
 

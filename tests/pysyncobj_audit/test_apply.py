@@ -1,4 +1,4 @@
-"""Audit i and j: outcomes of calls, and how entries are applied."""
+"""Findings i and j of the audit in README.md: outcomes of calls, and how entries are applied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Audit a, d and a part of n: what must be on disk. Each test has the name of its scenario in README.md."""
+"""Findings a, d and part of n of the audit: durability. Each test is named after its scenario in README.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Audit e, f and m: elections, and reads on a leader."""
+"""Findings e, f and m of the audit in README.md: elections, and reads on a leader."""
 
 from __future__ import annotations
 

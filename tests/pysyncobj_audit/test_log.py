@@ -1,4 +1,4 @@
-"""Audit b, c and a part of n: which entries are committed, and which may be truncated."""
+"""Findings b, c and part of n of the audit in README.md: which entries are committed, and which may be truncated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Audit k: membership changes."""
+"""Finding k of the audit in README.md: membership changes."""
 
 from __future__ import annotations
 

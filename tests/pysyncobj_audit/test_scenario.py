@@ -1,4 +1,4 @@
-"""The two tests that `scenario` makes, and that both can fail."""
+"""The decorator `scenario` creates one test for each of the two engines, and each of these tests can fail."""
 
 from __future__ import annotations
 

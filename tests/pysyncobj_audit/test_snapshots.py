@@ -1,4 +1,4 @@
-"""Audit h: snapshots that are taken, sent, damaged or late."""
+"""Finding h of the audit in README.md: snapshots that are taken, sent, damaged or late."""
 
 from __future__ import annotations
 

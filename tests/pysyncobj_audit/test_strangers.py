@@ -1,7 +1,7 @@
-"""Audit g and the network's part of n: clients outside the cluster that can reach the port for members.
+"""Findings g and part of n of the audit in README.md: outsiders who can reach the peer port.
 
-They can't introduce themselves as members of the cluster. Whether a member is who it claims to be must be proved by
-certificates, which these scenarios do not cover.
+The outsiders in these scenarios can't introduce themselves as members of the cluster. Only certificates can prove a
+member's identity, and these scenarios do not cover certificates.
 """
 
 from __future__ import annotations

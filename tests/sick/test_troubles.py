@@ -1,9 +1,11 @@
-"""Crosses troubles with roles and with gateways, on real nodes. For all gateways, it checks that
+"""Tests each combination of a fault, the role of the faulty node, and a gateway, on real nodes.
 
-1. the others go on;
-2. nobody is told old data as current;
+For every gateway, the test checks that
+
+1. the other nodes keep serving;
+2. no client gets stale data that is presented as current;
 3. no lock has two holders;
-4. the node returns by itself.
+4. the faulty node recovers by itself.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A bridge as a process, and three services that move between its sides while they call each other."""
+"""Runs a bridge process, and moves three services between its two registries while they call each other."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAMES = ("orders", "stock", "prices")
 
 
 class Bridge:
-    """A running command."""
+    """A running bridge process and its log."""
 
     def __init__(self, process: subprocess.Popen[bytes], log: Path) -> None:
         self.process = process
@@ -36,7 +36,7 @@ class Bridge:
         self.wait(lambda: text in self.said())
 
     def stop(self) -> int:
-        """Presses Ctrl-C; returns the exit code."""
+        """Sends SIGINT, like Ctrl-C; returns the exit code."""
         self.process.send_signal(signal.SIGINT)
         return self.process.wait(TIMEOUT_S)
 
@@ -61,23 +61,23 @@ def end_cleaner(process: subprocess.Popen[bytes], log: Path) -> None:
     """Kills the helper process that a killed bridge to Eureka leaves behind."""
     cleaner = re.search(r"process (\d+) removes", log.read_text())
     if cleaner and process.wait() < 0:
-        # If it has ended, another process may have its id, but hardly leads a session.
+        # If the helper has exited, another process may have reused its pid, but is unlikely to be a session leader.
         with contextlib.suppress(ProcessLookupError):
             if os.getsid(pid := int(cleaner[1])) == pid:
                 os.kill(pid, signal.SIGKILL)
 
 
 class Interface(Protocol):
-    """How a program uses a registry."""
+    """The operations with which a program registers and finds services in one registry."""
 
     def registered(self, name: str, port: int) -> contextlib.AbstractContextManager[object]: ...
 
     def ports(self, name: str) -> list[int]:
-        """Returns those of the healthy instances."""
+        """Returns the ports of the healthy instances."""
 
 
 class Library:
-    """Our own client."""
+    """Implements `Interface` with our client library."""
 
     def __init__(self, client: Client) -> None:
         self.client = client

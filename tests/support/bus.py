@@ -1,7 +1,7 @@
 """Simulated consensus between members in one event loop, in which tests control every step: leaders, losses, delays.
 
-It only provides what `coordinator.consensus.interface` specifies. So tests of the higher layers can create situations
-that are rare with real elections.
+The simulation provides only what `coordinator.consensus.interface` specifies. With it, tests of the higher layers can
+create situations that are rare with real elections.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ class BusSnapshot:
 
 
 class BusConsensus:
-    """The consensus of one member."""
+    """The simulated consensus layer of one member."""
 
     def __init__(self, bus: Bus, peer: Peer) -> None:
         self._bus = bus
         self.peer = peer
         self.application: MemberNode
         self.applied = 0
-        # (term, leader) according to this member, if it does not know the current one yet.
+        # The outdated (term, leader) that this member believes in, or None if it knows the current term and leader.
         self.belief: tuple[int, int | None] | None = None
         self.busy = False
         self.stopped = False
@@ -73,9 +73,9 @@ class BusConsensus:
         self._transferring = False
         self.dropped_out = False
         self.resigned: list[tuple[str, list[int]]] = []
-        """The cause and the fitter members of each call."""
+        """The arguments of each call of `resign`."""
         self.sick: Condition | None = None
-        """Replaces the condition that follows from the bus."""
+        """If set, `condition` returns this value instead of deriving one from the bus."""
         self._loop = asyncio.get_running_loop()
         self._current_at: float | None = None
 
@@ -129,7 +129,7 @@ class BusConsensus:
         pass
 
     def fail(self, error: FatalError) -> None:
-        """Stops: it neither sends nor receives anything from now on, and no longer leads."""
+        """Stops this member: it neither sends nor receives anything from now on, and no longer leads."""
         self.failure = error
         self.stopped = True
         self._bus.behind.add(self.peer.id)
@@ -225,7 +225,8 @@ class Bus:
     ) -> None:
         """`version` is the initial version of the state; members raise it automatically after a while.
 
-        `holding`: the members with the setting `hold_format`. `origins`: by name, unless they are founders.
+        `holding` names the members that have the setting `hold_format`. `origins` maps member names to the origin of
+        their data; the default is `FOUNDER`.
         """
         self._version = version
         self.log: list[tuple[int, bytes]] = []
@@ -254,7 +255,6 @@ class Bus:
         self.disk_free_bytes: dict[int, int] = {}
         self.members: list[BusConsensus] = []
         self.nodes: list[MemberNode] = []
-        """The requested membership changes, and whether they were forced."""
         for number, name in enumerate(names, start=1):
             peer = Peer(number, name, f"{name}:1")
             self.disk_free_bytes[number] = 1 << 40
@@ -305,7 +305,7 @@ class Bus:
         return b"".join(as_new_cluster(machine, 1_000))
 
     async def restore(self, *, elect: bool = True) -> None:
-        """Gives the running members that state."""
+        """Replaces the state of the running members with the result of `backup`."""
         await self.settle()
         backup = self.backup()
         self.elect(None)
@@ -316,7 +316,7 @@ class Bus:
         await self.settle()
 
     def make_stale(self, member: int, *, behind: bool = False, age_s: float = 60.0) -> None:
-        """Lets a member find at once that it has not been current for a long time, until `make_current`."""
+        """Makes a member regard itself as stale for `age_s` seconds already, until `make_current` is called."""
         self.members[member - 1].sick = Condition(age_s, behind)
         self.nodes[member - 1].freshness.update()
 
@@ -378,6 +378,6 @@ class Bus:
             self.members[a - 1].application.peer_changed(b, True)
 
     async def settle(self, turns: int = 20) -> None:
-        """Runs the event loop until nothing is in progress."""
+        """Runs the event loop for `turns` iterations, so that work in progress can finish."""
         for _ in range(turns):
             await asyncio.sleep(0)

@@ -16,7 +16,7 @@ needs_openssl = pytest.mark.skipif(
 
 
 class Authority:
-    """Signs certificates of servers and clients. Like many private authorities, it lacks `keyUsage`."""
+    """A CA for server and client certificates. Like many private CAs, it lacks the extension `keyUsage`."""
 
     def __init__(self, folder: Path, days: int = 2) -> None:
         self._folder = folder
@@ -68,7 +68,7 @@ class Authority:
         return pair.certificate, pair.key
 
     def revoke(self, certificate: Path) -> None:
-        """Revokes a certificate with `coordinator certs revoke`, and adds the list to `file`."""
+        """Revokes a certificate with `coordinator certs revoke`, and puts the new CRL into the CA file."""
         from coordinator.certificates.revocation import LIST
         from coordinator.tools.certs.folder import CertificateFolder
 
@@ -78,7 +78,7 @@ class Authority:
     def client_context(
         self, *protocols: str, shown: tuple[Path, Path] | None = None
     ) -> ssl.SSLContext:
-        """Returns the TLS context of a client that trusts this authority. `shown` is its own certificate and key."""
+        """Returns the TLS context of a client that trusts this CA. `shown` is the client's certificate and key."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(self.file)
         if protocols:
@@ -89,7 +89,7 @@ class Authority:
 
 
 class MemberFiles:
-    """The files that a node reads for TLS. Each is replaced in one step."""
+    """The files that a node reads for TLS. Each file is replaced atomically."""
 
     def __init__(self, folder: Path, name: str, host: str = "127.0.0.1") -> None:
         self._name = name
@@ -98,17 +98,17 @@ class MemberFiles:
         self._authorities = folder / f"{name}-ca.pem"
 
     def certify(self, authority: Authority) -> None:
-        """Gives the node a certificate of this authority."""
+        """Gives the node a certificate signed by this CA."""
         certificate, key = authority.certify("node", self._name, self._host)
         _replace(self._certificate, certificate.read_bytes())
         _replace(self._key, key.read_bytes())
 
     def trust(self, *authorities: Authority) -> None:
-        """Lets the node accept certificates of these authorities only."""
+        """Lets the node accept only certificates signed by these CAs."""
         _replace(self._authorities, b"".join(each.file.read_bytes() for each in authorities))
 
     def settings(self, *prefixes: str) -> dict[str, object]:
-        """Returns the settings with the files, for clients (`tls_`) or other nodes (`peer_tls_`)."""
+        """Returns the settings that name the files, for clients (`tls_`) or other nodes (`peer_tls_`)."""
         found: dict[str, object] = {}
         for prefix in prefixes:
             authorities = "ca_file" if prefix == "peer_tls_" else "client_ca_file"
@@ -120,7 +120,7 @@ class MemberFiles:
         return found
 
     def options(self, *prefixes: str) -> list[str]:
-        """Returns the same as options of `coordinator serve`."""
+        """Returns the result of `settings` as command-line options for `coordinator serve`."""
         settings = self.settings(*prefixes)
         return [f"--{name.replace('_', '-')}={file}" for name, file in settings.items()]
 

@@ -17,7 +17,7 @@ import pytest
 from tests.simulation.loop import SimLoop
 
 TURN_S_MAX = 50e-6
-"""The most that one turn of a loop counts, however long it computes."""
+"""The maximum time by which the work of one loop iteration advances the clock, however long it really takes."""
 SLICE_S = 0.02
 """How often a waiting loop checks whether other threads are busy."""
 THREADS = Path("/proc/self/task")
@@ -44,7 +44,7 @@ class IdleClock(selectors.DefaultSelector):
 
 
 def other_threads_are_busy() -> bool:
-    """Whether another thread runs, or waits for a processor or a disk. Only Linux tells."""
+    """Whether another thread runs, or waits for a processor or a disk. Always False except on Linux."""
     for thread in os.listdir(THREADS) if THREADS.exists() else ():
         if int(thread) != threading.get_native_id():
             # The thread may have ended.
@@ -79,7 +79,7 @@ ControlledLoop = IdleClockLoop | VirtualClockLoop
 
 
 class WorkClock:
-    """The clock by which the scheduler measures work. It only runs when the test says so."""
+    """The clock by which the scheduler measures work. Only the test advances it."""
 
     def __init__(self) -> None:
         self.now = 2.0**20
@@ -88,13 +88,13 @@ class WorkClock:
         self.now += seconds
 
     def charge(self, patch: pytest.MonkeyPatch, owner: object, name: str, seconds: float) -> None:
-        """Lets each call of a function take this long."""
+        """Patches a function so that each call advances this clock by `seconds`."""
         function = getattr(owner, name)
         patch.setattr(owner, name, lambda *a, **k: self.spend(seconds) or function(*a, **k))
 
     @contextmanager
     def turns(self) -> Iterator[list[float]]:
-        """Collects how long each turn of the running loop takes."""
+        """Collects how long each iteration of the running loop takes."""
         loop, found, began = asyncio.get_running_loop(), list[float](), self.now
 
         def note() -> None:

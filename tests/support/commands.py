@@ -1,9 +1,9 @@
-"""Runs `coordctl` and `coordinator` for shell scripts in processes forked from one that has imported them.
+"""Speeds up `coordctl` and `coordinator` in shell scripts by forking them from a server that has imported them.
 
-Loading the modules takes most of the time of a short command, and the documentation runs hundreds. `Commands.folder`
-contains small programs with the names of the commands. Such a program sends its arguments, folder, environment and
-standard streams to the server, passes on signals, and ends as the command does. `tests/unit/test_cli.py` and
-`tests/cluster/test_localcluster.py` test the real start of the commands.
+Loading the modules takes most of the time of a short command, and the documentation runs hundreds of commands.
+`Commands.folder` contains small programs with the names of the commands. Such a program sends its arguments, working
+directory, environment and standard streams to the server, passes on signals, and exits with the command's status.
+`tests/unit/test_cli.py` and `tests/cluster/test_localcluster.py` test the real start of the commands.
 """
 
 from __future__ import annotations
@@ -63,10 +63,10 @@ os._exit(status)
 
 
 class Commands:
-    """The server, and the folder with the commands."""
+    """The fork server, and the folder with the small programs that stand in for the commands."""
 
     def __init__(self, folder: Path, *names: str) -> None:
-        """`names` are the commands that are needed; without names, both."""
+        """`names` are the commands that are needed. By default, both commands are provided."""
         self.folder = folder
         address = folder / "server"
         for name in names or MODULES:
@@ -131,7 +131,7 @@ def attend(connection: socket.socket) -> NoReturn:
         if number := connection.recv(1):
             os.kill(pid, number[0])
         else:
-            # The client was killed, so its command is too.
+            # The client was killed, so kill its command too.
             os.killpg(pid, signal.SIGKILL)
             break
     status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
@@ -170,7 +170,7 @@ def spawn(node: Node, nodes: Sequence[Node], how: Launch) -> tuple[int, str]:
     node.log.parent.mkdir(parents=True, exist_ok=True)
     pid = os.fork()
     if pid == 0:
-        # In particular the lock of the cluster's folder, which the command holds.
+        # Close the inherited descriptors, in particular the command's lock on the cluster's folder.
         os.closerange(3, 1024)
         # The node must not run the rest of the command that starts it, nor its `finally` clauses.
         nursery.become_node(launch.serve_arguments(node, nodes, how), {}, str(node.log))

@@ -1,4 +1,4 @@
-"""Certificates as companies have them: with intermediate authorities, any dates and purposes, and revocation lists."""
+"""Creates certificates like a corporate PKI: with intermediate CAs, any validity dates and key usages, and CRLs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 EXPIRED, FUTURE, ENDING = (-400, -35), (2, 400), (-1800, 2)
-"""The first and the last day, counted from now."""
+"""Validity periods, each given as its first and last day relative to today."""
 NAMES = (
     x509.IPAddress(ipaddress.ip_address("127.0.0.1")),
     x509.DNSName("localhost"),
@@ -21,7 +21,7 @@ NAMES = (
 
 
 class Issued:
-    """A certificate with its key. It is an authority's if its name ends with `CA`, and otherwise fits the node n1."""
+    """A certificate with its key: a CA certificate if the name ends with `CA`, otherwise one for the node n1."""
 
     def __init__(
         self,
@@ -35,7 +35,11 @@ class Issued:
         excludes: Issued | None = None,
         names: tuple[x509.GeneralName, ...] = NAMES,
     ) -> None:
-        """`only`: the one extended key usage, such as `SERVER_AUTH`. `excludes`: by a name constraint."""
+        """Issues the certificate.
+
+        `only` restricts it to one extended key usage, such as `SERVER_AUTH`. `excludes` adds a name constraint that
+        excludes the subject of the given certificate.
+        """
         self.key: ec.EllipticCurvePrivateKey = (
             key_of.key if key_of else ec.generate_private_key(ec.SECP256R1())
         )
@@ -59,7 +63,7 @@ class Issued:
         self.pem = made.sign(by.key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
     def revokes(self, other: Issued) -> bytes:
-        """Returns a revocation list of this authority."""
+        """Returns a CRL in which this CA revokes `other`."""
         now = datetime.now(UTC)
         made = x509.CertificateRevocationListBuilder(self.name, now, now + timedelta(days=7))
         made = made.add_revoked_certificate(
@@ -69,7 +73,7 @@ class Issued:
 
 
 def install(folder: Path, shown: list[Issued], *trusted: Issued | bytes) -> tuple[Path, Path, Path]:
-    """Writes or replaces the files of a chain, its key, and authorities with their lists."""
+    """Writes or replaces three files: the chain `shown`, its private key, and the trusted CAs with their CRLs."""
     folder.mkdir(exist_ok=True)
     files = folder / "own.pem", folder / "own.key", folder / "ca.pem"
     contents = (

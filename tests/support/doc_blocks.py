@@ -1,4 +1,7 @@
-"""Reads the code blocks of a page, and joins those of one example to a script. CONTRIBUTING.md lists their words."""
+"""Reads the code blocks of a documentation page, and joins the blocks of each example into a script.
+
+Options, called *words*, may follow the language on a block's opening fence. CONTRIBUTING.md lists them.
+"""
 
 from __future__ import annotations
 
@@ -26,24 +29,24 @@ class Block:
     line: int
     language: str
     words: dict[str, str]
-    """The words after the language on the opening fence, with what follows their `=`."""
+    """The words after the language on the opening fence, each mapped to the value after its `=`."""
     text: str
     output: str | None = None
-    """For a block that runs: the expected output, which is the text block directly after it."""
+    """The expected output of a runnable block, taken from the text block directly after it."""
 
     def __str__(self) -> str:
         return f"{self.page.relative_to(ROOT)}:{self.line}-{self.language}"
 
     @property
     def terminal(self) -> str:
-        """The file that gets the output of a block in the background."""
+        """The file that gets the output of a block that runs in the background."""
         return f"terminal-{self.line}"
 
 
 def read_blocks(page: Path) -> list[Block]:
     """Returns the code blocks of a page, in order; fails if one is not closed."""
     blocks: list[Block] = []
-    # Generated pages have signatures and usages, which are no programs.
+    # Skip the generated part of a page: its blocks are signatures and usage lines, which can't be run.
     lines = page.read_text(encoding="utf-8").partition(MARK)[0].splitlines()
     number, previous_end = 0, -10
     while number < len(lines):
@@ -71,7 +74,7 @@ def read_blocks(page: Path) -> list[Block]:
 
 
 def find_examples(blocks: list[Block]) -> list[list[Block]]:
-    """Returns each block that runs or is saved, together with those that continue it."""
+    """Returns each block that runs or is saved, together with the blocks that continue it."""
     examples: list[list[Block]] = []
     for block in blocks:
         if "continued" in block.words:

@@ -15,9 +15,9 @@ from aiohttp import web
 async def dying_server(
     *, lives: int = 1, reset: bool = False
 ) -> AsyncIterator[tuple[str, list[bytes]]]:
-    """Yields its address, and the bodies that it has read. After `lives` requests, it refuses connections.
+    """Yields the server's address and the request bodies read. After `lives` requests, connections are refused.
 
-    `reset`: whether it resets connections instead of closing them.
+    If `reset` is true, the server resets connections instead of closing them.
     """
     bodies: list[bytes] = []
 

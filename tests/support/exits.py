@@ -1,4 +1,4 @@
-"""The ends of processes that tests start."""
+"""Helpers that wait for a process to exit, and that end a forked process quickly."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def end_of(pid: int) -> int:
     try:
         queue.control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 0)
         return os.dup(queue.fileno())
-    except ProcessLookupError:  # macOS says this of a child that has ended already.
+    except ProcessLookupError:  # macOS raises this if the child has already exited.
         return os.open(os.devnull, os.O_RDONLY)
     finally:
         queue.close()
@@ -34,8 +34,8 @@ def end_of(pid: int) -> int:
 def run_and_end(program: Callable[[], object]) -> NoReturn:
     """Runs a program, and ends this process with its exit code, without destroying objects.
 
-    Destroying them changes nearly all memory that the process shares with its parent, which copies it. That takes as
-    long as a short command.
+    Destroying the objects would write to nearly all memory that the process shares with its parent, so the kernel would
+    have to copy that memory. The copying takes as long as a short command.
     """
     status: object = 0
     try:

@@ -20,7 +20,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
 
 def requirements_of_make_run() -> list[Requirement]:
-    """Returns the project's dependencies, and those of the extras that the Makefile names."""
+    """Returns the project's dependencies, including the extras that the Makefile names."""
     rule = re.search(r"--no-compile -e '?\.(?:\[(.*)\])?'?\n", (ROOT / "Makefile").read_text())
     assert rule, "the Makefile installs in another way than this module expects"
     extras = [PROJECT["optional-dependencies"][name] for name in re.findall(r"\w+", rule[1] or "")]

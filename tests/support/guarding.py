@@ -1,4 +1,4 @@
-"""Ends the session of an instance as the leader does when the guard keeps it."""
+"""Expires an instance's session with the command that the leader uses when the guard keeps the instance."""
 
 from coordinator.catalog.encoding import definition_key, state_key
 from coordinator.catalog.writing.guard import guarded_state

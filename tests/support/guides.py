@@ -1,4 +1,4 @@
-"""Runs the files of a guide as its reader does, while callers keep calling."""
+"""Helpers that run the files of a guide as a reader would, and that repeat calls in the background meanwhile."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def save(files: Mapping[str, str], folder: Path) -> None:
 def started(
     command: str, folder: Path, cluster: Cluster, **variables: object
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Runs a command in a folder, whose programs come first on the path. Kills the command at the end."""
+    """Runs a command in a folder, and puts that folder first in PATH. Kills the command at the end."""
     environment = os.environ | {
         "COORDINATOR_ENDPOINTS": ",".join(cluster.endpoints),
         "HOME": str(folder),
@@ -60,14 +60,14 @@ def started(
 
 
 def kill_all(process: subprocess.Popen[bytes]) -> None:
-    """Kills a command of `started` with all its descendants, as the death of its machine would."""
+    """Kills a process from `started` and all its descendants, as the death of its machine would."""
     found = descendants.find(process.pid) if process.poll() is None else []
     descendants.send([-process.pid, *(each.id for each in found)], signal.SIGKILL)
 
 
 @contextlib.contextmanager
 def repeating(*calls: Callable[[], object], pause_s: float = 0.005) -> Iterator[None]:
-    """Repeats each call in a thread of its own. If one has failed, its error is raised at the end of the block."""
+    """Repeats each call in a thread of its own. If a call fails, its error is raised at the end of the block."""
     stop = threading.Event()
 
     def repeat(call: Callable[[], object]) -> None:

@@ -1,4 +1,4 @@
-"""Runs gateways on a member of a `Bus`, with the real host but without the rest of a server."""
+"""Runs gateways on a member of a `Bus`, with the real `NodeHost` but without the rest of a server."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def trial(setup: Callable[[Host], object], settings: type[Section] | None = None
 
 
 class Hosted:
-    """The host of a member. Its HTTP server listens at `port`."""
+    """The gateway host of a member. Its HTTP server listens at `port`."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Hosted:
         access: AccessControl | None = None,
         encryption: Encryption | None = None,
     ) -> None:
-        """The limits and timing of the node replace those in `config`. With a `access`, the caller runs the catalog."""
+        """The node's limits and timing override `config`. A caller that passes `access` must run the catalog."""
         self._cleanup = contextlib.AsyncExitStack()
         if access is None and audit is None:
             folder = self._cleanup.enter_context(tempfile.TemporaryDirectory())
@@ -85,7 +85,7 @@ class Hosted:
 
 @contextlib.asynccontextmanager
 async def listening(listener: HttpListener) -> AsyncIterator[int]:
-    """Serves an HTTP listener alone; yields its port."""
+    """Serves an HTTP listener without a gateway host; yields its port."""
     await listener.start()
     server = await asyncio.get_running_loop().create_server(listener.accept, "127.0.0.1", 0)
     try:

@@ -22,7 +22,7 @@ SERVERS: dict[str, type[FrontServer] | type[GrpcAioServer]] = {
 
 
 STREAM: Any = {"front": StreamCall, "grpcio": _AioCall}[HOST]
-"""The type of the streams of that server, as methods get them."""
+"""The class of the stream objects that the selected server passes to RPC methods."""
 
 
 def grpc_server(services: Sequence[Service], limits: Limits) -> GrpcServer:

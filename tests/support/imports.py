@@ -1,4 +1,4 @@
-"""Runs the commands that import and export. SEED chooses the data of their tests."""
+"""Runs the import and export commands for tests. The variable `SEED` determines the random test data."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def following(*arguments: str) -> Iterator[None]:
 
 
 def kill_halfway(target: str, after_bytes: int, *arguments: str) -> None:
-    """Runs a command, and kills it when it has sent this much to its target, for which it gets a proxy."""
+    """Runs a command through a proxy to `target`, and kills the command once it has sent `after_bytes` bytes."""
     host, _, port = target.rpartition(":")
     left = [after_bytes]
 

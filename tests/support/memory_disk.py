@@ -1,4 +1,4 @@
-"""Files in memory, and what remains of them after a power failure, also after a failed sync."""
+"""Simulates files in memory, including the data loss that power failures and failed syncs cause."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ class MemoryFile:
         self.content = bytearray()
         """The cache of the operating system, which answers all reads."""
         self.stored = bytearray()
-        """What is on the disk."""
+        """The content that has reached the disk."""
         self.dirty_from = 0
         """The next sync writes the content from this position.
 
-        Everything before counts as written, even if it is not.
+        All earlier bytes count as written, even if a failed sync has lost them.
         """
 
     def truncate(self, size: int) -> None:
@@ -29,12 +29,12 @@ class MemoryFile:
         self.dirty_from = len(self.content)
 
     def fail_sync(self, written: int = 0) -> None:
-        """Stores this many bytes. Like Linux, the system then treats the others as written, too."""
+        """Simulates a sync that fails after `written` bytes. As on Linux, the rest then counts as written too."""
         self._store(self.content[self.dirty_from :][:written])
         self.dirty_from = len(self.content)
 
     def lose_power(self, chance: random.Random) -> None:
-        """Any prefix of the unwritten data survives, possibly with a damaged last part."""
+        """Simulates a power failure: a random prefix of the unsynced data survives, possibly damaged."""
         tail = self.content[self.dirty_from :]
         del tail[chance.randint(0, len(tail)) :]
         if tail and chance.random() < 0.5:
@@ -58,8 +58,8 @@ class MemoryFile:
 class MemoryDisk:
     """Implements `coordinator.consensus.disk.Disk`, and outlives the processes that use it.
 
-    Without `sync_folder`, any prefix of the creations, renames and removals survives a power failure. A failed sync
-    makes the folder count as written, too; the next one with any new change writes all of them.
+    Without `sync_folder`, any prefix of the creations, renames and removals survives a power failure. After a failed
+    sync, the folder counts as written too. Its pending changes are stored only by a sync that follows a new change.
     """
 
     def __init__(self) -> None:
@@ -81,7 +81,7 @@ class MemoryDisk:
         self.files, self._changes = dict(self.stored), []
 
     def fail_sync_folder(self, written: int = 0) -> None:
-        """Stores this many changes. The system then treats the others as stored, too."""
+        """Simulates a folder sync that fails after `written` changes. The rest then counts as stored too."""
         self._store_changes(written)
         self._folder_dirty = False
 
@@ -136,7 +136,7 @@ class MemoryDisk:
         self.sync(name)
 
     def rename(self, old: str, new: str) -> None:
-        # Not in one step: a power failure may come between the two, with the file under both names.
+        # The rename is not atomic: a power failure between these two steps leaves the file under both names.
         self._change(new, self.file(old))
         self._change(old, None)
 
@@ -153,7 +153,7 @@ class MemoryDisk:
             self._folder_dirty = False
 
     def file(self, name: str) -> MemoryFile:
-        """Raises FileNotFoundError."""
+        """Returns the file with this name, or raises FileNotFoundError."""
         try:
             return self.files[name]
         except KeyError:

@@ -17,14 +17,15 @@ from pathlib import Path
 from coordinator.tools.localcluster import layout
 from coordinator.tools.localcluster.layout import PORTS_PER_NODE
 
-# Below the ports that operating systems use for outgoing connections.
+# This range is below the ports that operating systems use for outgoing connections.
 PORTS = range(15_000, 26_000)
-"""`coordinator_client.testing` uses those above."""
+"""`coordinator_client.testing` uses the ports above this range."""
 BLOCK = 250
 
 _refusing = socket.socket()
 _refusing.bind(("127.0.0.1", 0))
-# At a port that is only bound, macOS lets connections time out. So the port is one end of a connection.
+# On macOS, connections to a port that is merely bound time out instead of being refused. So the socket is also
+# connected.
 with socket.create_server(("127.0.0.1", 0)) as _listener:
     _refusing.connect(_listener.getsockname())
     atexit.register(_listener.accept()[0].close)
@@ -37,7 +38,7 @@ def find_base_port(count: int) -> int:
     """Returns a base port for `count` nodes, from which all their ports are currently free."""
     size = PORTS_PER_NODE * count
     ports = _own_ports("nodes")[:-size]
-    # Tests start servers of their own at the ports between those of two nodes.
+    # The whole range must be free, because tests start their own servers on the ports that the nodes leave unused.
     return layout.find_base_port(
         count,
         (
@@ -62,7 +63,8 @@ def _free_ports() -> Iterator[int]:
             found += 1
             yield port
         if found < BLOCK // 4:
-            # Closed connections keep their ports busy for a minute, and the few others would soon be returned twice.
+            # Reserve another block. Closed connections keep their ports busy for a minute, so the few free ports would
+            # soon be returned twice.
             ports[:0] = _own_ports(f"servers from {len(ports)}")
 
 
@@ -75,15 +77,15 @@ def _is_free(port: int) -> bool:
 
 @cache
 def _own_ports(purpose: str) -> range:
-    """Returns ports that no other test process uses until this one ends, and this one only for one purpose.
+    """Reserves a block of ports for one purpose. No other test process uses the block until this process exits.
 
-    The ports of a killed node must still be free when it starts again.
+    The reservation is needed because the ports of a killed node must still be free when it starts again.
     """
     starts = [*PORTS[::BLOCK]]
     random.shuffle(starts)
     for start in starts:
         file = Path(tempfile.gettempdir()) / f"coordinator-tests-{os.getuid()}-{start}.lock"
-        # It stays open, as closing it would release the lock. Nodes do not inherit it.
+        # The file stays open, as closing it would release the lock. Nodes do not inherit it.
         descriptor = os.open(file, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

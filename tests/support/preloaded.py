@@ -1,4 +1,4 @@
-"""Runs Python programs in processes forked from one that has imported what they need, which takes most of their time.
+"""Speeds up Python programs by forking them from a process that has already done their slow imports.
 
 A program has its own process, arguments, environment and standard streams, as if `python` had started it.
 """
@@ -75,7 +75,7 @@ class Python:
 
 
 class UncachedLoader(SourceFileLoader):
-    """Skips the bytecode cache, which takes two programs of the same size and second for one."""
+    """Skips the bytecode cache, which confuses two programs of equal size that were written in the same second."""
 
     def path_stats(self, path: str) -> NoReturn:
         raise OSError

@@ -1,4 +1,4 @@
-"""How many random examples tests try: all of them in `make test-all`, a different part each time in `make test`."""
+"""Sets how many random examples tests try: all in `make test-all`, and a varying fraction in `make test`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Loads all parts of the client library and of `coordctl`, for processes that are forked from this one."""
+"""Loads all parts of the client library and of `coordctl`, so that forked processes need not import them."""
 
 import coordinator_client
 from coordctl.commands import root

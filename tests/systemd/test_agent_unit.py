@@ -1,4 +1,4 @@
-"""deploy/coordinator-agent.service with a real systemd. The agent and one node share the guest's loopback."""
+"""Runs deploy/coordinator-agent.service under a real systemd, with one node on the same guest machine's loopback."""
 
 from __future__ import annotations
 

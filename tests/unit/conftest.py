@@ -26,14 +26,14 @@ def pytest_asyncio_loop_factories(
 
 
 def monotonic() -> float:
-    """Returns the time of this thread's event loop, if that has a clock of its own."""
+    """Returns the time of this thread's event loop, if it has a controlled clock, or else the real time."""
     loop = asyncio._get_running_loop()
     return loop.time() if isinstance(loop, ControlledLoop) else time.monotonic()
 
 
 @pytest.fixture(autouse=True)
 def one_clock() -> Iterator[None]:
-    """The consensus engine and the client library read the clock of the test's event loop.
+    """Makes the consensus engine and the client library read the clock of the test's event loop.
 
     Slices of work are measured in CPU time, which does not depend on what else the machine does.
     """
@@ -48,7 +48,7 @@ def one_clock() -> Iterator[None]:
 
 @pytest.fixture
 def work_clock(one_clock: None) -> Iterator[WorkClock]:
-    """Work takes only the time that the test spends on this clock."""
+    """Makes the scheduler measure work with a clock that only the test advances."""
     clock = WorkClock()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(scheduler, "perf_counter", lambda: clock.now)

@@ -1,4 +1,4 @@
-"""The benchmark of crashed programs times each one from its kill, and only accepts removals that follow one."""
+"""The crash benchmark times each program's removal from its own kill, and rejects the removal of a live program."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The longest gap between writes."""
+"""Tests how the outage benchmark measures the longest gap between writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Syncs of one process are held, and the time until writes are fast again."""
+"""Tests how the disk benchmark delays the fsyncs of one process, and measures the time until writes are fast again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Unit tests don't notice a slow machine."""
+"""The clocks of unit tests don't let timeouts expire merely because the machine is slow."""
 
 from __future__ import annotations
 

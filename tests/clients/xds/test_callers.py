@@ -1,4 +1,4 @@
-"""The xDS clients of grpcio, grpc-js, grpc-go and grpc-java, with the file of `coordctl xds bootstrap`."""
+"""Tests the xDS clients of grpcio, grpc-js, grpc-go and grpc-java, configured by `coordctl xds bootstrap`."""
 
 from __future__ import annotations
 

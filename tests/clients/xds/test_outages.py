@@ -1,4 +1,4 @@
-"""Real xDS clients whose first node is stale."""
+"""Tests real xDS clients when the first node that they connect to has stale data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A subscriber gets each message of redis-py's pipelines once, unless it is told of an interruption."""
+"""A subscriber gets each message that redis-py publishes in a pipeline once, or is told of an interruption."""
 
 from __future__ import annotations
 

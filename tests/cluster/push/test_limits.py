@@ -1,4 +1,4 @@
-"""Each documented limit can be used up to its value, and the error beyond it names what the user has passed."""
+"""Input up to each documented limit is accepted, and the error for exceeding a limit names the user's input."""
 
 from __future__ import annotations
 

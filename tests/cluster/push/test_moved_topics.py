@@ -1,4 +1,4 @@
-"""Readers of a topic skip and repeat nothing after its keys were moved, copied, imported or brought back."""
+"""Readers of a topic skip and repeat no message after the topic's keys were moved, copied, imported or restored."""
 
 from __future__ import annotations
 

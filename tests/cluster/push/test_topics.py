@@ -1,4 +1,4 @@
-"""A reader of a topic gets each message once, if it continues after the revision of the last that it processed."""
+"""A reader of a topic gets each message once, if it resumes after the revision of its last processed message."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""A member that serves clients as the server does, with users: root, ann (/a/ and the service web) and bob (/b/)."""
+"""A member that serves clients as the real server does, with authentication on.
+
+Besides root, the user ann has rights to /a/ and may read the service `web`, bob has rights to /b/, and eve has no
+rights.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,7 @@ class Gated:
         self.catalog = Catalog(self.node)
         self.access = access = AccessControl(self.node, self.catalog, self.audit)
         self.hosted = Hosted(self.node, *gateways, config=config, access=access)
-        """Serves HTTP if a test enters it."""
+        """The gateway host. It serves HTTP only inside `async with`."""
         self.etcd_services = self.hosted.host.services
         self.services = (*native_services_for_users(access), *self.etcd_services)
         self.server = grpc_server(self.services, Limits())
@@ -101,7 +105,7 @@ class Gated:
         return [entry.event for entry in page.entries]
 
     async def apply(self, *commands: Any) -> None:
-        """Applies commands of the members themselves."""
+        """Proposes commands directly on the member, not through a user's request, and asserts that they succeed."""
         for command in commands:
             deadline = asyncio.get_running_loop().time() + 5
             outcome = await self.node.propose(command, deadline)

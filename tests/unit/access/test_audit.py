@@ -1,4 +1,4 @@
-"""What the audit log reports about calls of clients, whatever the interface."""
+"""Tests what the audit log reports about calls of clients, whatever the interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The role `backup` saves snapshots that can be restored, but that don't make their reader root."""
+"""A user with the role `backup` can save restorable snapshots, but can't use their content to become root."""
 
 from __future__ import annotations
 

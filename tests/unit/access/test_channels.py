@@ -1,4 +1,4 @@
-"""The rights to channels, which are those to keys below /channels/."""
+"""The rights to a channel are determined by the rights to the keys below /channels/."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command without a description is refused everywhere, also if it is a subclass of one that has a description."""
+"""A command that `state/describing.py` can't describe is refused everywhere, even if it subclasses a known command."""
 
 from typing import get_args
 from unittest.mock import Mock

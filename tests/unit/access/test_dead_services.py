@@ -1,4 +1,4 @@
-"""Dead services through each interface, and who may see and dismiss them."""
+"""Tests how services of each interface come to count as dead, and which users may see and dismiss them."""
 
 from __future__ import annotations
 

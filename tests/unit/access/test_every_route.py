@@ -1,6 +1,6 @@
 """One team uses every writing route of every interface, and nothing changes in what another team's consumers see.
 
-A new route fails this test until it has a case, or is listed as one that only reads. SEED=5 repeats seed 5.
+A new route fails this test until it has a test case, or is listed as read-only. Set `SEED` to repeat a run.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Whatever users store below the prefixes with a meaning, every list and stream serves the rest.
+"""If users store invalid data below the prefixes that the server interprets, lists and streams serve the valid keys.
 
-SEED=5 repeats seed 5.
+Set `SEED` to repeat a run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Who may follow endpoints, and for how long."""
+"""A stream of a service's endpoints stays open only as long as its user has the right to read them."""
 
 from __future__ import annotations
 

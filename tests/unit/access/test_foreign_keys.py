@@ -1,4 +1,4 @@
-"""The doctor names the keys of other programs below the prefix of a service, to those who may read them."""
+"""`coordctl doctor` reports unrelated keys below a service's prefix, but only to users who may read those keys."""
 
 from coordinator.catalog.catalog import FOREIGN_SERVICES_MAX
 from coordinator.state.commands import DeleteRange, Selector, Write

@@ -1,4 +1,4 @@
-"""How the user of a call is determined, and which calls are served before there are users."""
+"""Tests how the user of a call is determined, and which calls are served before there are users."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which nodes get the key of a cluster: those of new members, which must authenticate if authentication is enabled."""
+"""Only new members get the cluster's key, and they must authenticate if authentication is enabled."""
 
 from __future__ import annotations
 

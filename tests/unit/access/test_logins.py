@@ -1,4 +1,4 @@
-"""The limit on tried passwords holds in every state of the queue, and nobody waits for the attempts of others."""
+"""The rate limit on password attempts holds in every state of the login queue, and guessing delays no other client."""
 
 from __future__ import annotations
 

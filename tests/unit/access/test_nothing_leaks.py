@@ -1,6 +1,6 @@
 """Nothing that a user sees depends on keys that it may not read.
 
-Each seed runs two members that differ only in such keys (`twins.py`). SEED=5 repeats seed 5.
+For each seed, the test runs two members that differ only in such keys (`twins.py`). Set `SEED` to repeat a run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is listed under a service's name was written by a user who may register it, or by the machine's owner."""
+"""Every entry of a service was written by a user who may register that service, or by the machine's owner."""
 
 from __future__ import annotations
 

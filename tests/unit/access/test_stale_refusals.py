@@ -1,4 +1,4 @@
-"""No interface of a stale member gives a final refusal, unless the caller asks for that member's own state."""
+"""A stale member never refuses a request for good, on any interface, unless the caller asks for its local state."""
 
 from __future__ import annotations
 

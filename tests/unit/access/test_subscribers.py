@@ -1,4 +1,4 @@
-"""Who uses a service: what each interface records, and what each user learns of it."""
+"""Tests how each interface records the subscribers of a service, and which of these records each user may see."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A drain and the result of a check belong to one run of a program, through whichever interface it registers."""
+"""A drain or a check result applies to one run of a program, not to the next, whichever interface registers it."""
 
 from __future__ import annotations
 

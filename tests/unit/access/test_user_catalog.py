@@ -1,4 +1,4 @@
-"""A user's list of services is right for any rights, and is made without looking at the others."""
+"""A user's list of services is correct for any rights, and is built without scanning the hidden services."""
 
 from __future__ import annotations
 

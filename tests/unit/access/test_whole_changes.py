@@ -1,4 +1,4 @@
-"""Nobody sees the middle of a change of rights: no client of any interface, and no successor of a node that dies."""
+"""A change of rights is atomic for clients of every interface, even if the node that makes it dies halfway."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Agents in this process, in front of a member or of scripted nodes."""
+"""Runs agents in this process, connected to a member or to fake nodes with scripted replies."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Agent:
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Agent]:
-        """At the end, the agent stops without a word to the cluster."""
+        """Runs the agent. At the end of the block, the agent stops without notifying the cluster."""
         plan = Plan(lambda: list(files.read_all([str(self.folder)])), self.link)
         self.host = plan.host()
         async with (
@@ -61,13 +61,13 @@ class Agent:
 
 
 class Cable:
-    """A connection to a node that can be cut."""
+    """A TCP proxy in front of a node, whose connections a test can cut."""
 
     def __init__(self, port: int) -> None:
         (self.port,) = find_free_ports(1)
         self._target = port
         self.tls = None
-        """With a server's TLS context, the cable accepts only TLS after the next `connect`."""
+        """If this is set to a server's TLS context, the cable accepts only TLS after the next `connect`."""
         self._tasks: set[asyncio.Task] = set()
 
     async def connect(self) -> None:
@@ -98,7 +98,7 @@ async def statuses(api, node: str = "db1", **headers: str) -> dict[str, str]:
 
 
 def shows(api, wanted: dict[str, str], **headers: str):
-    """Returns the condition that a node has exactly these checks, and a passing agent unless they say otherwise."""
+    """Returns a predicate that the node has exactly the checks in `wanted`, plus `serfHealth` (passing by default)."""
 
     async def holds() -> bool:
         return await statuses(api, **headers) == {"serfHealth": "passing"} | wanted
@@ -114,7 +114,7 @@ async def consul() -> AsyncIterator[Consul]:
 
 @pytest.fixture
 def agent(consul, tmp_path) -> Agent:
-    """Not started yet."""
+    """An agent that has not been started yet."""
     return Agent(tmp_path, consul.port)
 
 

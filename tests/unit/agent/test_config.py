@@ -1,4 +1,4 @@
-"""Consul's files, as people write them."""
+"""Tests how the agent reads Consul's configuration files, in the forms that people write."""
 
 import pytest
 from click.testing import CliRunner

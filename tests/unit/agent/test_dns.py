@@ -1,4 +1,4 @@
-"""Whose rights an agent's DNS has, and who resolves the host names of instances."""
+"""Tests which token an agent uses for DNS queries, and how the host names of instances are resolved."""
 
 import contextlib
 import socket

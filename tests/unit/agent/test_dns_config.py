@@ -1,4 +1,4 @@
-"""Agents answer DNS as their own settings say, also beside others that use the same node."""
+"""Each agent answers DNS queries according to its own settings, even if several agents use the same node."""
 
 import dns.asyncquery
 import dns.flags

@@ -1,4 +1,4 @@
-"""What becomes of a service at an agent when the token with which it was registered ends."""
+"""Tests what happens to an agent's service when the token that registered it is no longer valid."""
 
 import math
 

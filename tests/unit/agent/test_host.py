@@ -1,4 +1,4 @@
-"""An agent stands for its host in the catalog."""
+"""An agent represents its host in the catalog, and keeps the host's entries there up to date."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Under which name a host is in the cluster, and whether it is."""
+"""Tests whether an agent's host is admitted to the catalog, and under which name."""
 
 import json
 import uuid

@@ -1,4 +1,4 @@
-"""Requests move to another node, and no write is applied twice."""
+"""An agent fails over to another node, and no write is applied twice."""
 
 import asyncio
 import contextlib

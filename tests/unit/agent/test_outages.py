@@ -1,4 +1,4 @@
-"""What an agent serves while its cluster is away."""
+"""Tests what an agent serves while its cluster is unreachable."""
 
 import asyncio
 import ssl

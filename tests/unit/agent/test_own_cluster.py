@@ -1,4 +1,4 @@
-"""The agent stays in one cluster, and follows it through a restore."""
+"""An agent uses the nodes of only one cluster, and keeps working after that cluster is restored from a backup."""
 
 import contextlib
 

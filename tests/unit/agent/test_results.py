@@ -1,4 +1,4 @@
-"""A result belongs to one run at one address, and ends at its deadline, at an agent as at a node."""
+"""On agents as on nodes, a check result applies to one run of a program at one address, and expires on time."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Tokens, roles and policies come and go under a running fleet."""
+"""Tokens, roles and policies are created and deleted while several agents keep running."""
 
 import contextlib
 import itertools

@@ -88,7 +88,10 @@ async def small_api() -> AsyncIterator[Api]:
 async def serving(
     limits: Limits, *, follows: bool = False, quorum: bool = True
 ) -> AsyncIterator[Api]:
-    """`follows`: with a catalog that a watch keeps current, so it must start while there is a `quorum`."""
+    """Yields a member with a running gRPC server.
+
+    If `follows` is true, a watch keeps the catalog current. That watch can start only while there is a quorum.
+    """
     async with Bus("ab", limits) as bus:
         api = Api(bus, 1, limits)
         await api.server.start()

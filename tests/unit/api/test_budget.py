@@ -1,4 +1,4 @@
-"""Many clients that ask at once make no turn of the event loop long, and what they share is done once."""
+"""Simultaneous requests of many clients don't stall the event loop, and work that they share is done only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Numbered writes beyond the window are refused before the log, but only where that is safe."""
+"""Numbered writes beyond their session's window are refused before they reach the log, if that is safe."""
 
 from __future__ import annotations
 

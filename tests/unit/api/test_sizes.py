@@ -1,4 +1,4 @@
-"""The sizes of prefixes are those that count towards the quota, however they are divided into pages and slices."""
+"""The reported sizes of prefixes match what counts towards the quota, however the measurement is divided up."""
 
 from __future__ import annotations
 

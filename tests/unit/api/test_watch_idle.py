@@ -1,4 +1,4 @@
-"""What idle watches are sent, and what watches are told while the member is overloaded."""
+"""Tests the messages that watches get while they are idle, and while the member is overloaded."""
 
 from __future__ import annotations
 

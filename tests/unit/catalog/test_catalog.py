@@ -1,4 +1,4 @@
-"""The catalog follows the applied state one revision at a time, and starts again if it loses events."""
+"""The catalog follows the applied state one revision at a time, and is rebuilt if it misses events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Of a health check, only what its validation needs is kept in memory."""
+"""The catalog keeps in memory only the fields of a health check that are needed to validate it."""
 
 from __future__ import annotations
 

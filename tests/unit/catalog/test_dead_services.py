@@ -1,4 +1,4 @@
-"""Which services count as dead, and that every member says the same, whatever it has seen itself."""
+"""Tests which services count as dead, and that all members agree, whichever events each of them has witnessed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names, ids, tags and metadata that don't fit into keys and DNS: stored in a portable form, and given back whole."""
+"""Names, ids, tags and metadata that keys or DNS can't hold are stored in a portable form and returned unchanged."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""When the guard keeps instances, with a real state machine and a simulated clock."""
+"""Tests when the guard keeps instances whose sessions expire, with a real state machine and a simulated clock."""
 
 from __future__ import annotations
 

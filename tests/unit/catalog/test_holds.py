@@ -1,4 +1,4 @@
-"""An instance is listed while any call of its run is open, on a virtual clock."""
+"""An instance is listed as long as its running program has any Hold call open. These tests use a virtual clock."""
 
 from __future__ import annotations
 

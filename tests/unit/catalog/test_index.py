@@ -1,4 +1,4 @@
-"""After any changes, the index equals one built from all current keys."""
+"""After any changes, the incrementally updated index equals an index that is rebuilt from all current keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which instances the guard keeps when their sessions expire one after another, on members with real deadlines."""
+"""Tests which instances the guard keeps when their sessions reach their deadlines one after another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Registration as gateways use it: plain functions over the node of a user."""
+"""Tests the functions with which gateways register instances on behalf of a user."""
 
 import asyncio
 

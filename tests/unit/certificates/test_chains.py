@@ -1,4 +1,4 @@
-"""The client port, the members and the library judge a company's chains alike."""
+"""The client port, the peer port and the client library accept and refuse the same corporate certificate chains."""
 
 from __future__ import annotations
 

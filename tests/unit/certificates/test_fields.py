@@ -1,4 +1,4 @@
-"""A node reads its certificates as the package `cryptography` would, but does not load that package for them."""
+"""A node parses its certificates with the same results as the package `cryptography`, without importing it."""
 
 import hashlib
 import subprocess

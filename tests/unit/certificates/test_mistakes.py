@@ -1,4 +1,4 @@
-"""Mistakes in the files of a renewal are refused or logged, with their cause."""
+"""Mistakes in renewed certificate files are refused or logged, with their cause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The files of `coordinator certs replace-authority`. tests/cluster/test_trust.py uses it on a running cluster."""
+"""Tests the files that `coordinator certs replace-authority` writes.
+
+tests/cluster/test_trust.py uses the command on a running cluster.
+"""
 
 from __future__ import annotations
 

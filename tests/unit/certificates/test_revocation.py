@@ -1,4 +1,4 @@
-"""Lists of revoked certificates, in the file of the authorities."""
+"""Tests certificate revocation lists (CRLs) in the CA file."""
 
 from __future__ import annotations
 

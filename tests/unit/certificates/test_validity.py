@@ -1,4 +1,4 @@
-"""What a node reports about its certificates."""
+"""Tests what a node reports about its certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What checks can do for Consul's clients: warnings, bodies, redirects, aliases, and staying off the loopback."""
+"""Tests the check features that Consul's clients need: warnings, bodies, redirects, aliases and avoiding loopback."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A check finds the address that answers, and no redirect leads it to a forbidden one."""
+"""A health check finds the address of its target that answers, and follows no redirect to a forbidden address."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Each check is run by one node, only changes are written, and another node takes over when that one fails."""
+"""One node runs each health check and writes only changed results. If that node fails, another node takes over."""
 
 from __future__ import annotations
 

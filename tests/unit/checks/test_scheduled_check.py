@@ -1,4 +1,4 @@
-"""When a check is due, and which results are written."""
+"""Tests when a check is due, and which results are written."""
 
 from __future__ import annotations
 

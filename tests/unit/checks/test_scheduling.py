@@ -1,4 +1,4 @@
-"""When checks are due, and how many run at the same time."""
+"""Tests when checks are due, and how many run at the same time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes probe a new instance every second, without changing the timing of thresholds."""
+"""Nodes probe a new instance every second, but the extra probes don't make it reach a check's thresholds sooner."""
 
 import asyncio
 

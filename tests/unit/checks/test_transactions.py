@@ -1,4 +1,4 @@
-"""Results are only written if the slot and the definition have not changed."""
+"""A check result is written only if the node still holds the check's slot and the definition is unchanged."""
 
 from __future__ import annotations
 

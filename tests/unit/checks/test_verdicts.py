@@ -1,4 +1,4 @@
-"""How often notes are written."""
+"""Tests how often a health check's note is written if its text keeps changing."""
 
 from itertools import pairwise
 

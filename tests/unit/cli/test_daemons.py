@@ -1,4 +1,7 @@
-"""Which processes outlive `coordctl lock` and `register`, by how they have detached and how their script ends."""
+"""Tests which processes outlive `coordctl lock` and `register`.
+
+The cases differ in how a process has detached itself, and in how the script that started it ends.
+"""
 
 from __future__ import annotations
 

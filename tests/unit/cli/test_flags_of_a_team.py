@@ -1,4 +1,4 @@
-"""A user with the rights to some flags gets these flags, in `coordctl` and in a program."""
+"""A user who may read only some flags gets exactly those flags, in `coordctl` and in a program."""
 
 import pytest
 

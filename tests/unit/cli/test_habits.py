@@ -1,4 +1,4 @@
-"""What users of `etcdctl` and `consul` type is answered with a counterpart that exists, and never with a look-alike."""
+"""For commands and flags of `etcdctl` and `consul`, coordctl suggests its real equivalent, never a similar name."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Faults of a cluster in this process, as `coordctl doctor`, `coordctl status` and the HTTP API name them.
+"""Tests how `coordctl doctor`, `coordctl status` and the HTTP API report the faults of an in-process cluster.
 
-Those of machines, such as clocks and slow disks, are in tests/cluster/test_doctor.py.
+Faults of machines, such as wrong clocks and slow disks, are tested in tests/cluster/test_doctor.py.
 """
 
 from __future__ import annotations

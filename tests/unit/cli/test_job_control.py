@@ -1,4 +1,4 @@
-"""A command under an interactive shell, on a pseudo-terminal."""
+"""Tests job control for a command that coordctl runs in an interactive shell, on a pseudo-terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command and its caller see the same without a wrapper, under flock, and under `coordctl lock` and `register`."""
+"""A command behaves the same when run directly, under flock, and under `coordctl lock` and `register`."""
 
 from __future__ import annotations
 

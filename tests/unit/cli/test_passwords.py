@@ -1,4 +1,4 @@
-"""The password is the first line of a file, however it was saved."""
+"""The password is the first line of a password file, without any byte order mark or line ending."""
 
 from __future__ import annotations
 

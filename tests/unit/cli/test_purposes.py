@@ -1,4 +1,4 @@
-"""Permissions by their purpose, and the grants that refusals name, on a cluster in this process."""
+"""Tests granting permissions by purpose, and the grants that error messages suggest, on an in-process cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""coordctl in a Python that lacks what Python's manual does not list for Windows."""
+"""Runs coordctl in a Python without the functions and modules that are documented as unavailable on Windows."""
 
 from __future__ import annotations
 

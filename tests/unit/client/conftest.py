@@ -14,7 +14,7 @@ from tests.unit.client.ledger import Ledger
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import Stage, StageThread
 
-# Tests fork. gRPC supports that if the client is the first to use it in a process, as in most programs.
+# Some tests fork. gRPC supports forking if our client is its first user in the process, as in most programs.
 grpc_start.prepare()
 
 
@@ -49,7 +49,7 @@ def ledger() -> Ledger:
 
 @pytest.fixture
 async def endpoints(ledger: Ledger) -> AsyncIterator[list[str]]:
-    """Two nodes that share the ledger."""
+    """The addresses of two scripted nodes that share the fixture `ledger`."""
     async with AsyncExitStack() as stack:
         servers = [await stack.enter_async_context(scripted()) for _ in range(2)]
         for server in servers:

@@ -1,4 +1,4 @@
-"""A registration that is opened late does not count as forgotten."""
+"""A program that opens its registration after a delay is not treated as having forgotten to open it."""
 
 import asyncio
 

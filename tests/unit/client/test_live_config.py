@@ -1,4 +1,4 @@
-"""The live object of a program."""
+"""Tests the configuration object that keeps a program's settings up to date."""
 
 from __future__ import annotations
 

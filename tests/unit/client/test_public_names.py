@@ -1,4 +1,4 @@
-"""The blocking and the asyncio client have the same names, and no others."""
+"""The blocking and the asyncio client export the same public names, and nothing else."""
 
 from __future__ import annotations
 

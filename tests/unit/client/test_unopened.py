@@ -1,4 +1,4 @@
-"""Every object that must be opened says so if the program forgets that."""
+"""Every object that must be opened warns if the program forgets to open it."""
 
 import gc
 import inspect

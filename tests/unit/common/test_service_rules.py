@@ -1,4 +1,4 @@
-"""What can be registered, and the errors for everything else.
+"""Tests what can be registered, and the errors for everything else.
 
 The server applies the same rules with `encode_definition`.
 """

@@ -1,4 +1,4 @@
-"""Many connections with a request each leave time for admitted work and for consensus, whatever their protocol."""
+"""A flood of connections with one request each starves neither accepted requests nor consensus, in any protocol."""
 
 from __future__ import annotations
 

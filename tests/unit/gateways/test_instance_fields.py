@@ -1,4 +1,4 @@
-"""Each field of an instance, from each interface that has it to each other one (docs/reference/keys.md)."""
+"""An instance field that is set through one interface can be read through the others (docs/reference/keys.md)."""
 
 from __future__ import annotations
 

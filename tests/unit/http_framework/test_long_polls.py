@@ -1,4 +1,4 @@
-"""Long polls end with news, or with the time."""
+"""A long poll ends when a relevant change happens or its timeout passes."""
 
 import asyncio
 from contextlib import nullcontext

@@ -1,4 +1,4 @@
-"""A node finds its memory limit in each layout of control groups, and judges it by its quota."""
+"""A node finds its memory limit in each cgroup layout, and checks whether the limit is enough for its quota."""
 
 import pytest
 

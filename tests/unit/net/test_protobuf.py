@@ -1,4 +1,4 @@
-"""Messages that consist of encoded parts equal those of the protobuf library."""
+"""Messages that are assembled from pre-encoded parts equal the messages that the protobuf library encodes."""
 
 from __future__ import annotations
 

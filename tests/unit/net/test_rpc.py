@@ -1,4 +1,4 @@
-"""Errors of handlers, and methods in two parts."""
+"""Tests the errors of RPC handlers, and RPC methods whose handler is split into two parts."""
 
 from __future__ import annotations
 

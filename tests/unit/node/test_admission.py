@@ -1,4 +1,4 @@
-"""Sizes and space hold for every kind of command, whoever has built it."""
+"""The limits on sizes and storage space apply to every kind of command, whichever code has built it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The measured age of a revision is never too high, and hardly too low."""
+"""The measured age of a revision is never too high, and at most slightly too low."""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,7 @@
-"""Whose clocks decide the cluster's time. `tests/simulation/test_wall_clocks.py` tests their jumps."""
+"""Tests which members' clocks determine the cluster's time.
+
+`tests/simulation/test_wall_clocks.py` tests clocks that jump.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The overload of a member postpones the sessions that depend on it and no others, and the leader says so."""
+"""An overloaded member delays the expiry of only the sessions that depend on it, and the leader reports the delay."""
 
 from __future__ import annotations
 

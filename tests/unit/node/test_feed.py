@@ -1,4 +1,4 @@
-"""Following keys through compaction."""
+"""Tests how a feed of key changes continues after the history was compacted."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""When a member is stale, what it refuses then, and how it names its trouble."""
+"""Tests when a member counts as stale, which requests it then refuses, and how it reports the cause."""
 
 from __future__ import annotations
 

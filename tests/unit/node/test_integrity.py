@@ -1,4 +1,4 @@
-"""Members whose state differs from the others' are detected, whichever they are and whichever leads."""
+"""A member whose state differs from the other members' is detected, whether or not it is the leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keep-alives reach the leader through any member, and those of one turn share a message."""
+"""Keep-alives reach the leader through any member, batched into one message per event loop iteration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The session of a key with a TTL ends with its last key, and never takes a key with it."""
+"""The session that implements a key's TTL is closed once it has no keys, and closing it never deletes a key."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Without space, flags can be turned off, and that is no way to add data without bound."""
+"""Flags can be turned off even when the cluster is full, but this exception can't be used to add unlimited data."""
 
 from __future__ import annotations
 

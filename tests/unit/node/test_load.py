@@ -1,4 +1,4 @@
-"""The overload of members does not count against sessions, and waiting work begins in order of priority."""
+"""Time in which members are overloaded does not count towards session TTLs, and queued work starts by priority."""
 
 from __future__ import annotations
 

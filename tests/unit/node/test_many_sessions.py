@@ -1,4 +1,4 @@
-"""Work on many sessions is spread over turns of the event loop, and no session ends earlier for that."""
+"""Work on many sessions is spread over iterations of the event loop, without making any session end early."""
 
 from __future__ import annotations
 

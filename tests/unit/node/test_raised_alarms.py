@@ -1,4 +1,4 @@
-"""Which commands members refuse while an operator's alarm is active."""
+"""Tests which commands members refuse while an operator's alarm is active."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The leader drops versions from the archive that have expired, and those of the largest when it is too large."""
+"""The leader drops expired versions from the archive.
+
+If the archive is still too large, the application that takes the most space loses versions.
+"""
 
 from __future__ import annotations
 

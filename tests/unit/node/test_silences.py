@@ -1,4 +1,4 @@
-"""Changes of leader postpone the end of a session only once, and never make it end early. Outages restart its TTL."""
+"""Leader changes postpone a session's expiry only once, and never make it expire early. Outages restart the TTL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node holds its share of the slots under a session, and only while that session is certainly alive."""
+"""Nodes divide work into slots. A node holds its slots under a session, and only while that is certainly alive."""
 
 from __future__ import annotations
 

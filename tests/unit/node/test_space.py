@@ -1,4 +1,4 @@
-"""Writes that add data are refused everywhere while memory or disk space is short; those that free space are not."""
+"""While memory or disk space is short, all members refuse writes that add data, but accept writes that free space."""
 
 from __future__ import annotations
 

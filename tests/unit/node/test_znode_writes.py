@@ -1,4 +1,4 @@
-"""The writes of a connection take effect in order, whatever the log does with their proposals."""
+"""The writes of a ZooKeeper connection take effect in order, even if their proposals are reordered or refused."""
 
 from __future__ import annotations
 

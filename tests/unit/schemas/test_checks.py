@@ -1,4 +1,4 @@
-"""Which documents match a schema, and the errors for the others."""
+"""Tests which documents match a schema, and the errors for the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member is one of the first, joins a running cluster, or continues from its data folder."""
+"""A starting member founds a new cluster, joins a running cluster, or resumes from its data folder."""
 
 from __future__ import annotations
 

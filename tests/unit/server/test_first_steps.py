@@ -1,4 +1,4 @@
-"""With `auth_from_start`, a new node is never open."""
+"""With `auth_from_start`, a new node never serves clients without authentication."""
 
 from __future__ import annotations
 

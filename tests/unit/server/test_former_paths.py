@@ -1,4 +1,4 @@
-"""A gateway that was written for an earlier release can still import the interface."""
+"""A gateway plug-in that was written for an earlier release can still import the gateway interface."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""What a gateway gets from the host without code of its own, shown with the one in `toy.py` on a whole node."""
+"""Tests the features that the gateway host provides to every gateway, using the gateway in `toy.py` on a full node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What probes, clients and systemd see of a node that can't serve yet."""
+"""Tests what probes, clients and systemd see of a node that can't serve yet."""
 
 from __future__ import annotations
 

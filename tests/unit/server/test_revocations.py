@@ -1,4 +1,7 @@
-"""Certificates that are revoked by keys, on a whole node. tests/cluster/test_trust.py has several, and the command."""
+"""Tests certificate revocations that are stored as keys, on a single node.
+
+tests/cluster/test_trust.py tests them on several nodes, and tests the command that revokes certificates.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the host does on a stale member for a gateway that has no code for that."""
+"""Tests how the gateway host handles a stale member on behalf of a gateway that does not handle staleness itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Background tasks: started again after errors, bound to the leader, and stopped in order."""
+"""Background tasks are restarted after errors, can be limited to the leader, and are stopped in reverse order."""
 
 from __future__ import annotations
 

@@ -66,7 +66,7 @@ def refused(reason, text=None):
 
 
 async def until_refused(step, reason="SHARE_EXCEEDED"):
-    """Returns how often `step` succeeds, which gets the number of the attempt."""
+    """Calls `step` with 0, 1, 2 and so on until it is refused; returns the number of successful calls."""
     done = 0
     with refused(reason):
         while done < 1000:

@@ -1,4 +1,4 @@
-"""One user can't take what others need, and a user who is alone gets everything."""
+"""One user can't exhaust the resources that other users need, but a sole user may use all of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The archive keeps versions of documents and flags beyond compaction, and says so when it lacks one."""
+"""The archive keeps versions of documents and flags after compaction, and reports when a version was dropped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a deleted user owned does not pass to a new user with its name."""
+"""A new user with the name of a deleted user inherits nothing that the deleted user owned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an author wrote to the catalog counts by all rights that it has had since."""
+"""Whether a catalog entry takes effect depends on all rights that its author has had since writing it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sessions of a cluster don't exist in one that is restored from it, but their keys stay for a while."""
+"""A restored cluster does not have the sessions of the original cluster, but their keys stay for a while."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What each author holds, and the counters of sequence numbers."""
+"""Tests the accounting of the resources that each user holds, and the counters for sequence numbers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The containers of the keys behave like a dict and a sorted list, and have no large parts."""
+"""The containers for keys behave like a dict and a sorted list, but consist of small parts internally."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the state of one cluster the first state of a new one."""
+"""Tests converting the state of one cluster into the initial state of a new cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Logs with every command, by users with and without the rights for it, mean what they meant to release 0.2.0."""
+"""Replaying a log gives the same results as in release 0.2.0, for every command, whether authorised or not."""
 
 import hashlib
 import random

@@ -1,4 +1,4 @@
-"""The time of the state can be set back, and what was stamped in the future does not wait for it."""
+"""The state's time can be set back, and timestamps that then lie in the future delay nothing."""
 
 import msgspec
 import pytest

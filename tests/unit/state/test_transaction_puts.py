@@ -1,4 +1,4 @@
-"""A put that is alone, or that only follows a compare, takes a faster path with the same result."""
+"""A single put, with or without a preceding compare, takes a fast path that gives the same result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Znodes beside other interfaces, the order of a session's writes, and rights.
+"""Tests how znodes interact with other interfaces, the order of a session's writes, and rights.
 
 `tests/zookeeper/differential/` compares the operations themselves with ZooKeeper's.
 """

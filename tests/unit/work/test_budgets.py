@@ -1,7 +1,7 @@
-"""Large, deep and repetitive input for each parser and evaluator of users' content takes bounded steps and memory.
+"""Each parser and evaluator of user content needs bounded steps and memory for large, deep or repetitive input.
 
-Steps are counted twice: by the budgets, and here as the calls that the interpreter makes. So work that a budget
-overlooks fails a test, too.
+Steps are counted twice: by the work budgets of the code, and by these tests, which count the interpreter's function
+calls. So work that a budget overlooks also fails a test.
 """
 
 from __future__ import annotations

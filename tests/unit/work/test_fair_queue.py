@@ -1,4 +1,4 @@
-"""Users take turns, however much one of them adds."""
+"""Users take turns in the queue, however much work one of them adds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The values in JSON are counted without parsing it."""
+"""The values in a JSON text are counted without parsing the text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lock passes to many waiters in one turn, and survives those who leave."""
+"""A lock can pass through many waiters in one event loop iteration, and keeps working if waiters are cancelled."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Work has a time budget in each turn of the event loop, users take turns, and too much of it is refused."""
+"""Work has a time budget in each iteration of the event loop, users take turns, and excess work is refused."""
 
 from __future__ import annotations
 

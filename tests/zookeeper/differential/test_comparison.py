@@ -1,6 +1,7 @@
 """Runs random programs on a real ZooKeeper and on our nodes, and compares every reply and every event.
 
-PROGRAMS sets their number, SEED the first seed. A failure names the seed of a program with different results.
+`PROGRAMS` sets the number of programs, and `SEED` the first seed. If the results of a program differ, the failure names
+its seed.
 """
 
 from __future__ import annotations

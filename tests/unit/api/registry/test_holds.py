@@ -1,4 +1,4 @@
-"""The method Hold."""
+"""Tests the gRPC method Hold, which keeps an instance registered as long as the call is open."""
 
 from __future__ import annotations
 

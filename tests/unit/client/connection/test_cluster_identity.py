@@ -1,4 +1,4 @@
-"""Which cluster a client belongs to, even if its endpoints belong to several."""
+"""Tests which cluster a client belongs to, even if its endpoints belong to several."""
 
 from __future__ import annotations
 

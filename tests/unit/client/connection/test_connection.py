@@ -1,4 +1,4 @@
-"""Which endpoint a call uses, when it is retried, and which errors a program gets."""
+"""Tests which endpoint a call uses, when it is retried, and which errors a program gets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A client as one of many: it has one connection at rest, returns after a random time, and goes back to its node."""
+"""Tests how a client limits the load that it causes in a cluster with many clients.
+
+It has one connection while idle, reconnects after a random delay, and later returns to its original node.
+"""
 
 from __future__ import annotations
 

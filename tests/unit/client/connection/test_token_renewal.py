@@ -1,4 +1,4 @@
-"""A subscription outlasts the token with which it began, but only with a valid token of the same user."""
+"""A subscription continues after its token expires, but only if the client sends a valid token of the same user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the work in the background must not do, and what it must wait for."""
+"""Tests the background work that cleans up after interrupted operations: what it must avoid, and must wait for."""
 
 from __future__ import annotations
 

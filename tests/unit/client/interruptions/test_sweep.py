@@ -1,4 +1,4 @@
-"""Interrupts each program at its first step, then at its second, and so on. It must never leave anything behind."""
+"""Interrupts each program at its first step, then at its second, and so on. No interruption may leak anything."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys of several prefixes as of one revision, whichever watch is ahead."""
+"""The keys of several watched prefixes are shown at one common revision, even if one watch is ahead of another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The window of numbered writes, how they end with their client, and their use with real nodes."""
+"""Tests the window that limits pending numbered writes, closing their client, and their use with real nodes."""
 
 from __future__ import annotations
 

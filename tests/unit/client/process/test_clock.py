@@ -1,4 +1,4 @@
-"""Timeouts that don't take a pause of the program for the silence of a node."""
+"""The client's timeouts don't mistake a pause of the program for a node that does not answer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies of a process that don't notice a fork: restored checkpoints and clones. Also programs that were paused."""
+"""Tests processes that were paused, or copied without a noticeable fork, such as restored checkpoints and clones."""
 
 from __future__ import annotations
 

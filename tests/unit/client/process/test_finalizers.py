@@ -1,4 +1,4 @@
-"""The blocking client under finalizers that use it, which the garbage collector may run at any point of any thread."""
+"""Finalizers can use the blocking client, although the garbage collector may run them at any point in any thread."""
 
 from __future__ import annotations
 

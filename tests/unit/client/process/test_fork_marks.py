@@ -1,4 +1,4 @@
-"""What lets the client notice a fork that it is not told of."""
+"""Tests how the client detects a fork that does not run Python's fork hooks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`lost` follows the clock, whatever the client's threads do."""
+"""`lost` becomes true when the session's time is up, even if the client's threads hang."""
 
 from __future__ import annotations
 

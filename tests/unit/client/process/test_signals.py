@@ -1,4 +1,4 @@
-"""The blocking client under signal handlers, which run at each point of an operation where Python could run them."""
+"""Runs signal handlers at every point of a blocking client's operation at which Python could run them."""
 
 from __future__ import annotations
 

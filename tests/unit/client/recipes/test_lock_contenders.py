@@ -1,4 +1,4 @@
-"""A client has one place in the queue, waits there without polling, and always gives it back."""
+"""A client takes one place in a lock's queue, waits there without polling, and always gives the place up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guarded writes prove with a fence that the lock is held, and a loss is reported at once."""
+"""Guarded writes prove with a fencing token that the lock is held, and the loss of a lock is reported at once."""
 
 from __future__ import annotations
 

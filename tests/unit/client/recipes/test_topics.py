@@ -1,4 +1,4 @@
-"""Topics, whose messages are kept."""
+"""Tests topics, which store their messages for later readers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lock that is taken can be told from a cluster that does not answer."""
+"""A caller can distinguish a lock that somebody else holds from a cluster that does not answer."""
 
 import asyncio
 

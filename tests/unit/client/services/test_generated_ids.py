@@ -1,4 +1,4 @@
-"""A definition says whether its id was generated, which determines the instance's keys with ConsistentHash."""
+"""A definition records whether its id was generated, which affects the keys that ConsistentHash gives the instance."""
 
 import json
 

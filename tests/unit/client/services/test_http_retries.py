@@ -1,4 +1,4 @@
-"""When HTTP requests are retried."""
+"""Tests when HTTP requests are retried."""
 
 from __future__ import annotations
 

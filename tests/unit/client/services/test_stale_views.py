@@ -1,4 +1,4 @@
-"""Views that open with the last instances of a node that is cut off."""
+"""Service views can open with the last known instances of a node that is cut off from its cluster."""
 
 from __future__ import annotations
 

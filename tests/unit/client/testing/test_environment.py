@@ -1,4 +1,4 @@
-"""A project's tests can't write into the developer's own cluster, which a node of this test plays."""
+"""A project's tests can't write to the developer's own cluster. Here, a test node stands in for that cluster."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""A connection that nobody waits for any more is closed, whenever it comes about."""
+"""If a connection attempt is cancelled, its socket is closed, no matter when the connection is established."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""Which endpoint a client uses."""
+"""Tests which endpoint a client uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A wait ends at its timeout, also if the thread does not run at that moment."""
+"""A wait ends at its timeout, even if the waiting thread is not running at that moment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client whose endpoint is another kind of server says what it saw, and asserts no cause that it has not seen."""
+"""If an endpoint is not a Coordinator node, the client's error reports what it observed and guesses no cause."""
 
 from __future__ import annotations
 

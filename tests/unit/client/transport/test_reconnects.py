@@ -1,4 +1,4 @@
-"""When an endpoint that failed gets a new connection."""
+"""Tests when an endpoint that failed gets a new connection."""
 
 from __future__ import annotations
 

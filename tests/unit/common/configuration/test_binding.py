@@ -1,4 +1,7 @@
-"""What programs with a type get of their documents. tests/clients/test_spring_binding.py compares it with Spring."""
+"""Tests how configuration documents are bound to a program's typed settings.
+
+tests/clients/test_spring_binding.py compares the results with Spring's.
+"""
 
 import dataclasses
 import enum

@@ -1,4 +1,4 @@
-"""Documents as people write and save them."""
+"""Tests parsing configuration documents in the styles and encodings that people and their editors produce."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The switch of a flag, for every combination of state, variants, rule and rollout."""
+"""Tests switching a flag on and off, for every combination of state, variants, rule and rollout."""
 
 from __future__ import annotations
 

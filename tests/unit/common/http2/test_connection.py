@@ -1,6 +1,6 @@
-"""The guarantees for the layer above, with an `h2` client, and cases that the tables of rules don't cover.
+"""Tests what an HTTP/2 connection guarantees to the layer above it, with an `h2` client.
 
-These tables are in `test_rules_of_connections.py` and `test_rules_of_frames.py`.
+Also tests cases that the tables in `test_rules_of_connections.py` and `test_rules_of_frames.py` don't cover.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The connection's window: returned on receipt, withheld while too much is unread."""
+"""The connection's flow-control window is replenished as data arrives, unless too much data is unread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RFC 9113 for the sending side: windows, order, fairness. Names begin with the section, if there is one."""
+"""Tests windows, order and fairness when sending. A number in a test's name is a section of RFC 9113."""
 
 from __future__ import annotations
 

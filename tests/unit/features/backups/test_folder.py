@@ -1,4 +1,4 @@
-"""Which backups a node keeps, and when it takes the next one."""
+"""Tests which backups a node keeps, and when it takes the next one."""
 
 from __future__ import annotations
 

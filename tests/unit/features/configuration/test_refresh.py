@@ -1,4 +1,4 @@
-"""Spring programs are informed of changes."""
+"""Spring programs are told to refresh when their configuration changes."""
 
 from __future__ import annotations
 

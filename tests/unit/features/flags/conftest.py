@@ -99,12 +99,12 @@ class Stage:
     async def evaluate(
         self, name: str | None = None, *, node: int = 0, context: Any = None, **headers: str
     ) -> Reply:
-        """Evaluates a flag, or all."""
+        """Evaluates one flag, or all flags if `name` is None."""
         path = "/ofrep/v1/evaluate/flags" + ("" if name is None else f"/{name}")
         return await self.ask("POST", path, {"context": context or {}}, node=node, **headers)
 
     async def wait_rollout(self, name: str, percent: float) -> Any:
-        """Waits until a flag has this share of the users; returns its rollout."""
+        """Waits until a flag is rolled out to `percent` of the users; returns the rollout."""
         async with asyncio.timeout(10):
             while True:
                 found = (await self.ask("GET", f"/api/v1/flags/{name}?local=1")).json["rollout"]
@@ -141,7 +141,7 @@ class Stage:
 async def open_stage(
     folder: Path, limits: Limits, members: str = "ab", *, rollouts: bool = False, **settings
 ) -> AsyncIterator[Stage]:
-    """`rollouts`: they change by themselves."""
+    """Runs members that serve flags. If `rollouts` is true, they also advance and end rollouts automatically."""
     async with Bus(members, limits) as bus:
         stage = Stage(bus, limits, folder, FlagSettings(flag_origins=(SHOP,), **settings))
         await stage.propose(UseVersion(2))

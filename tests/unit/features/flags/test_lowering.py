@@ -1,4 +1,4 @@
-"""Lowering a rollout stops its schedule, however the flag is written."""
+"""Lowering the percentage of a rollout stops its scheduled steps, however the flag is written."""
 
 import json
 

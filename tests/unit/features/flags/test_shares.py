@@ -1,4 +1,4 @@
-"""Operators are told the shares that users really get, why a user gets a value, and where a mistake is."""
+"""Operators are told which share of users gets each variant, why a user gets a value, and where a flag is invalid."""
 
 from __future__ import annotations
 

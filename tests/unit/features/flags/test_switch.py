@@ -1,4 +1,4 @@
-"""The switch of a flag over HTTP, judged by what OFREP answers."""
+"""Switches flags on and off through the HTTP API, and checks the result by evaluating them through OFREP."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Flags follow the cluster's time, and don't wait for a stamp in the future."""
+"""Flags use the cluster's time, and a timestamp in the future does not delay them."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ class Target:
         self.host = host
         self.received: asyncio.Queue[web.Request] = asyncio.Queue()
         self.bodies: list[Any] = []
-        """Of all requests, also of those that were refused."""
+        """The bodies of all requests, including refused requests."""
         self.answer: Callable[[web.Request], Awaitable[web.StreamResponse]] = self.accept
         self.port = 0
 
@@ -112,7 +112,7 @@ class Runner(Supervisor):
 
 
 class Stage:
-    """Members, which deliver webhooks."""
+    """A group of members that deliver webhooks."""
 
     def __init__(self, bus: Bus, config: Settings, folder: Path) -> None:
         self.bus = bus
@@ -175,7 +175,7 @@ class Stage:
             await self.propose(ChangeAccounts(change, SYSTEM))
 
     async def use_accounts(self) -> None:
-        """Adds root, ann (/a/) and others, and turns authentication on."""
+        """Adds root, ann (with rights to /a/) and other users, and turns authentication on."""
         await self.change_accounts(*ACCOUNTS, EnableAuth(b"secret"))
 
     def login(self, user: str) -> str:

@@ -1,4 +1,4 @@
-"""What the answers of a target cause: the list of deliveries, waiting for `Retry-After`, and a pause at 410."""
+"""Tests how a webhook handles responses: it lists each delivery, obeys `Retry-After`, and pauses at status 410."""
 
 from __future__ import annotations
 

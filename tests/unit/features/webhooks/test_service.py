@@ -1,4 +1,4 @@
-"""The gRPC API of webhooks has the rights and the audit log of the HTTP API."""
+"""The gRPC API for webhooks checks the same rights and writes the same audit entries as the HTTP API."""
 
 from __future__ import annotations
 

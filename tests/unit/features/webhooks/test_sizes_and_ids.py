@@ -1,4 +1,4 @@
-"""Requests are cut until the target accepts them, and a repeated request keeps its id and body."""
+"""Webhook requests are made smaller until the target accepts them, and a retried request keeps its id and body."""
 
 from __future__ import annotations
 

@@ -34,12 +34,12 @@ from tests.support.ports import find_free_ports
 
 
 class Consul:
-    """The member, which leads, and its client."""
+    """The leader of a simulated cluster, and an HTTP client for its Consul API."""
 
     def __init__(self, bus: Bus, gateways=(), **settings) -> None:
         self.bus = bus
         self.node = bus.nodes[0]
-        # Callers on the loopback keep their address only if the member is there, too.
+        # Callers on the loopback keep their address only if the member also has a loopback address.
         self.node.member = replace(self.node.member, address="127.0.0.1:1")
         (self.port,) = find_free_ports(1)
         own = ConsulSettings(consul_address=f"127.0.0.1:{self.port}", **settings)
@@ -87,7 +87,7 @@ class Consul:
 async def serving(
     limits=None, *, timing=None, version=VERSION, **settings
 ) -> AsyncIterator[Consul]:
-    """`gateways`: the names of further ones to run. Other arguments are settings."""
+    """Runs a member with Consul's API. `gateways` names further gateways to run; other keywords are settings."""
     async with Bus("ab", limits or Limits(), timing, version=version) as bus:
         consul = Consul(bus, **settings)
         connector = aiohttp.TCPConnector(limit=0)

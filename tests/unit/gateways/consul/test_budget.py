@@ -1,4 +1,4 @@
-"""Lists of the whole catalog and of sessions make no turn of the event loop long."""
+"""Listing the whole catalog or all sessions does not stall the event loop."""
 
 from __future__ import annotations
 

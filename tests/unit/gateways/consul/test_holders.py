@@ -1,4 +1,7 @@
-"""A member that lacks news holds requests, but those that show a lock only while nobody else can get it."""
+"""A stale member keeps requests waiting until it is current again.
+
+A query that shows the holder of a lock waits only as long as nobody else can acquire that lock.
+"""
 
 from __future__ import annotations
 

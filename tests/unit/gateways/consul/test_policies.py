@@ -1,4 +1,7 @@
-"""Consul's policies and roles as accounts: a token can do what its rules say, and what can't be kept is refused."""
+"""Consul's policies and roles are translated into our accounts.
+
+A token can do what its rules allow. Rules that our permissions can't express are refused.
+"""
 
 import asyncio
 import itertools

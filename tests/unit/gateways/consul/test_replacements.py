@@ -1,4 +1,7 @@
-"""Changes of policies and tokens that meet other requests. `access/test_whole_changes.py` makes random ones."""
+"""Tests changes of policies and tokens that race with other requests.
+
+`tests/unit/access/test_whole_changes.py` tests random changes.
+"""
 
 import pytest
 

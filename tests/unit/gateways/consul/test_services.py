@@ -1,4 +1,4 @@
-"""Services and checks: what differs from Consul, whose answers tests/consul/ compares."""
+"""Tests where services and checks behave differently from Consul's. tests/consul/ compares them with a real Consul."""
 
 import asyncio
 from dataclasses import replace

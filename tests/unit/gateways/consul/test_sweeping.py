@@ -1,4 +1,4 @@
-"""The sweep of unused accounts does not harm a request that begins to use one of them."""
+"""The cleanup of unused accounts does not break a concurrent request that begins to use such an account."""
 
 import asyncio
 

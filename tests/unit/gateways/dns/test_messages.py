@@ -1,4 +1,4 @@
-"""Answers fit into their size, are well-formed, and have the flag TC if something is missing."""
+"""DNS answers respect their size limit, are well-formed, and have the flag TC if they are truncated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ranges that clients read or delete in one call, and that grow towards a limit."""
+"""Tests the warnings about ranges that clients read or delete in one call, and that are approaching a limit."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ class Eureka:
         self.hosted = Hosted(self.node, *listed("Eureka clients", "HTTP API"), config=config)
         self.client: aiohttp.ClientSession
         self.headers: dict[str, str] = {}
-        """Those of every request."""
+        """The headers that are sent with every request."""
 
     async def ask(self, method: str, path: str, body: Any = None, headers: Any = JSON) -> Reply:
         """Sends a request. A path that does not begin with a slash is below `/eureka/`."""

@@ -1,4 +1,4 @@
-"""Two members that serve Redis clients, in this process, and a client that sees every byte."""
+"""Two members that serve Redis clients, in this process, and a raw client for the wire protocol."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Push(list[Any]):
 
 
 class Talk:
-    """A connection."""
+    """A raw client connection that speaks the Redis protocol."""
 
     def __init__(self, port: int) -> None:
         self._port = port

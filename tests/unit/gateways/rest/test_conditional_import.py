@@ -1,4 +1,4 @@
-"""An import with `revision` is refused only if one of its own keys was written since."""
+"""An import with `revision` is refused only if one of the imported keys was written after that revision."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The streams of whole lists of endpoints."""
+"""Tests the streams in which each event contains a service's complete list of endpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who holds locks, and who waits. tests/dashboard/test_sessions.py has the real clients of each interface."""
+"""Tests the list of lock holders and waiters. tests/dashboard/test_sessions.py uses real clients of each interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What runs on each machine, and draining it, with instances of all interfaces and the rights of several teams."""
+"""Tests listing and draining the instances on a machine, with all interfaces and the rights of several teams."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Without a majority, a node shows its last known state to those who ask for it, and to nobody else."""
+"""Without a majority, a node serves its last known state only to requests that accept stale data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The tables of services and applications, and what they and the lists of sessions say of other interfaces."""
+"""Tests the overview tables of services and applications.
+
+Also tests how these tables and the session lists show entries that were created through other interfaces.
+"""
 
 from __future__ import annotations
 

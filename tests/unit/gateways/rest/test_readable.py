@@ -1,4 +1,4 @@
-"""Watches, searches and lists of only what a user may read."""
+"""Watches, searches and lists return only the keys that the user may read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams of endpoints for callers who accept the last list of a node that is cut off."""
+"""Tests endpoint streams for callers who accept the last known list of a node that is cut off from its cluster."""
 
 from __future__ import annotations
 

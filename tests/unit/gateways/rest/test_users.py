@@ -1,4 +1,4 @@
-"""What root learns about users, sessions, locks and the audit log, and what others do."""
+"""Tests what root and other users can read about users, sessions, locks and the audit log."""
 
 from __future__ import annotations
 

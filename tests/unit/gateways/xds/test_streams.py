@@ -1,4 +1,4 @@
-"""What the xDS gateway sends and refuses. `tests/clients/xds/` tests what real clients make of it."""
+"""Tests what the xDS gateway sends and refuses. `tests/clients/xds/` tests the gateway with real clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two members that serve ZooKeeper's clients, in this process, and a client that sees every byte."""
+"""Two members that serve ZooKeeper's clients, in this process, and a raw client for the wire protocol."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Reply(NamedTuple):
 
     @property
     def data(self) -> bytes | None:
-        """The first field."""
+        """The first field of the reply's body."""
         assert not self.error
         return Reader(self.body).buffer()
 
@@ -45,7 +45,7 @@ class Event(NamedTuple):
 
 
 class Talk:
-    """A connection."""
+    """A raw client connection that speaks ZooKeeper's protocol."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
@@ -113,7 +113,7 @@ class Members:
         return talk
 
     async def connect(self, member: int = 0, resume: Talk | None = None, **fields) -> Talk:
-        """Returns a connection after its greeting; without a session if it was refused."""
+        """Returns a connection after its handshake. If the handshake was refused, the connection has no session."""
         if resume is not None:
             fields = {"session": resume.session, "password": resume.password} | fields
         talk = await self.open(member)

@@ -1,4 +1,4 @@
-"""The order of requests, replies and events, and what bad clients get."""
+"""Tests the order of requests, replies and events, and how misbehaving clients are treated."""
 
 from __future__ import annotations
 

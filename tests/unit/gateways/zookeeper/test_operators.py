@@ -1,4 +1,4 @@
-"""Four-letter words, the members as a configuration, and the settings."""
+"""Tests ZooKeeper's four-letter commands, its dynamic configuration of members, and the gateway's settings."""
 
 from __future__ import annotations
 

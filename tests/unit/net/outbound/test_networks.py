@@ -1,4 +1,4 @@
-"""Which addresses webhooks may connect to. Nothing here connects anywhere."""
+"""Tests which addresses webhooks may connect to. Nothing here connects anywhere."""
 
 from __future__ import annotations
 

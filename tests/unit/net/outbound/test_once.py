@@ -1,4 +1,4 @@
-"""What the HTTP clients of the server and its tools do if a connection breaks before the answer."""
+"""Tests what the HTTP clients of the server and its tools do if a connection breaks before the answer."""
 
 from __future__ import annotations
 

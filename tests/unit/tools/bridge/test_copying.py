@@ -1,4 +1,4 @@
-"""What a bridge copies, keeps and removes, between registries in memory."""
+"""Tests what a bridge copies, keeps and removes, between registries in memory."""
 
 from __future__ import annotations
 

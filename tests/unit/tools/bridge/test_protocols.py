@@ -1,4 +1,4 @@
-"""A bridge between two of our own members, of which one stands for the Consul or the Eureka."""
+"""Tests a bridge between two of our own members, one of which stands in for Consul or Eureka."""
 
 from __future__ import annotations
 

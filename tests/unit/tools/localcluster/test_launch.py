@@ -1,4 +1,4 @@
-"""Without /proc, as on macOS, a node counts as ended only if it has ended."""
+"""Without /proc, as on macOS, a running node is never mistaken for a node that has exited."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two stores, each a member of its own cluster with etcd's services, and a report that can be read."""
+"""Provides two separate clusters that serve etcd's API, and a `Report` whose output tests can inspect."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.gateways.etcd.conftest import Etcd, serving
 
 @pytest.fixture
 async def stores() -> AsyncIterator[tuple[Etcd, Etcd]]:
-    """The second has small limits."""
+    """A source store and a target store. The target has low limits."""
     small = Limits(
         key_size_bytes_max=100, request_size_bytes_max=5000, etcd_reply_size_bytes_max=9000
     )
@@ -31,7 +31,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Lines(Report):
-    """Keeps the results."""
+    """A report that collects its result lines, and replies to every question with `answer`."""
 
     def __init__(self, answer: bool = False) -> None:
         super().__init__()

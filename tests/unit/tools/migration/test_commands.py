@@ -1,4 +1,4 @@
-"""The commands for ZooKeeper and Consul between two of our own clusters, of which one stands for the other system."""
+"""Runs the import and export commands between two of our clusters, one standing in for ZooKeeper or Consul."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether a token of Consul sees everything, and listings that are too large for one reply."""
+"""Tests detecting whether a Consul token can read all keys, and reading listings that are too large for one reply."""
 
 from __future__ import annotations
 

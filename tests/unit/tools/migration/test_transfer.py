@@ -1,4 +1,4 @@
-"""The course of a copy, between two dictionaries."""
+"""Tests the steps of a data transfer, with two dictionaries as source and target."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A restore refuses settings that would split the cluster, and accepts those that were chosen."""
+"""A restore refuses outdated member settings that would split the cluster, but accepts an explicit choice."""
 
 from __future__ import annotations
 

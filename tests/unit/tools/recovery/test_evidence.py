@@ -1,4 +1,4 @@
-"""Copies are joined only if something in both shows that one continues the other."""
+"""Recovery combines two copies of the data only if they contain evidence that one continues the other's history."""
 
 from __future__ import annotations
 

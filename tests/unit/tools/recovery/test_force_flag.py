@@ -1,4 +1,4 @@
-"""`serve --force-new-cluster` stays in a unit file through later procedures, and converts only once."""
+"""`serve --force-new-cluster` converts the data folder only once, even if the flag is left in a unit file."""
 
 from __future__ import annotations
 

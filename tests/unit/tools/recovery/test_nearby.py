@@ -1,4 +1,4 @@
-"""Commands say that they would leave newer writes behind."""
+"""Recovery commands warn if another copy of the data has newer writes, which the recovery would lose."""
 
 from __future__ import annotations
 

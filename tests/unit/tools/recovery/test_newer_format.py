@@ -1,4 +1,4 @@
-"""What a later release has written is not called damaged, and no recovery leaves it out."""
+"""Data in the format of a later release is not reported as damaged, and no recovery proceeds without it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Single cases of the plan. tests/cluster/test_advice.py obeys it after random damage."""
+"""Tests individual cases of the recovery plan. tests/cluster/test_advice.py follows the plan after random damage."""
 
 from __future__ import annotations
 

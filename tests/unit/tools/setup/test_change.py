@@ -1,4 +1,4 @@
-"""A change is all or nothing, wherever it is interrupted."""
+"""A change to a node's installation is applied completely or not at all, wherever it is interrupted."""
 
 from __future__ import annotations
 

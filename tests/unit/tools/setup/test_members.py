@@ -1,4 +1,4 @@
-"""Which members count towards the majority before a node is stopped."""
+"""Tests which members count towards the majority before a node is stopped."""
 
 import pytest
 

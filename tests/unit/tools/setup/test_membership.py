@@ -1,4 +1,4 @@
-"""`coordinator setup` against a cluster that is only a list of members."""
+"""Tests `coordinator setup` against a fake cluster that consists only of a list of members."""
 
 from __future__ import annotations
 

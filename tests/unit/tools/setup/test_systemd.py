@@ -1,4 +1,4 @@
-"""What `coordinator systemd` refuses, keeps and puts back, in a folder that plays the machine. No node runs."""
+"""Tests what `coordinator systemd` refuses, keeps and rolls back. A folder stands in for the machine; no node runs."""
 
 from __future__ import annotations
 

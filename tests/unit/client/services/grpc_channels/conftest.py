@@ -1,4 +1,4 @@
-"""Servers, views of them and channels that use these, blocking and asyncio.
+"""Blocking and asyncio fixtures: echo servers, service views that list them, and gRPC channels on those views.
 
 Resources that a channel does not release fail the test.
 """
@@ -54,7 +54,7 @@ def open_channel() -> Iterator[Open]:
         closer.start()
     for closer in closers:
         closer.join(WAIT_S)
-    # Exceptions of the servers are not checked.
+    # Only the channels' threads must have ended; the servers are not checked.
     ours = ("coordinator-channel", "_run")
     wait_until(
         lambda: (

@@ -1,4 +1,4 @@
-"""A failed call has the same interfaces as those of grpcio."""
+"""The object for a failed call implements the same interfaces as grpcio's call objects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the status of a call means for its instance."""
+"""Tests which gRPC statuses count as a failure of the instance that was called."""
 
 from __future__ import annotations
 

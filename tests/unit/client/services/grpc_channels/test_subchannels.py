@@ -1,4 +1,4 @@
-"""Which instance gets a call while instances are added, connect, fail and are removed."""
+"""Tests which instance gets a call while instances are added, connect, fail and are removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of the default gRPC server run on the same event loop as nodes, unless they choose a clock."""
+"""Tests of the default gRPC server run on uvloop, as nodes do, unless they choose a clock."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from coordinator.net.grpc.front import connection
 
 @pytest.fixture(autouse=True)
 def input_may_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """uvloop has the real clock, so a pause of the process during a burst would have calls refused."""
+    """Lets input wait long. uvloop uses the real clock, so a pause of the process could otherwise cause refusals."""
     monkeypatch.setattr(connection, "INPUT_WAIT_S_MAX", 600.0)
 
 

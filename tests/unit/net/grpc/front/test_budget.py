@@ -1,4 +1,4 @@
-"""Input and new calls wait while the turn of the event loop has no time left, and keep-alives do not."""
+"""Once an event loop iteration has used up its time budget, input and new calls wait, but keep-alives do not."""
 
 from __future__ import annotations
 

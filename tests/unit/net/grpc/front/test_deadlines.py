@@ -1,4 +1,4 @@
-"""Deadlines expire in order, and those of ended calls are removed."""
+"""Deadlines expire in order, and the deadlines of finished calls are removed."""
 
 from __future__ import annotations
 
