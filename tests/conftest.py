@@ -118,8 +118,10 @@ def pytest_make_collect_report(
 
 
 STUCK_S = 15.0
-"""How long a test may still run after its timeout. The timeout is a signal, which Python only handles between two
-bytecode instructions; uvloop's `close()` blocks the signal until everything is closed.
+"""How long a test may still run after its timeout.
+
+The timeout is a signal, which Python only handles between two bytecode instructions; uvloop's `close()` blocks the
+signal until everything is closed.
 """
 
 STDERR = pytest.StashKey[int]()

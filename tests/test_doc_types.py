@@ -21,7 +21,7 @@ def test_the_programs_pass_mypy(tmp_path) -> None:
     assert programs
     for block in programs:
         page = "_".join(block.page.relative_to(ROOT).with_suffix("").parts)
-        # With the empty lines, errors name the line of the page.
+        # Pad with empty lines, so that the line numbers in errors match the page.
         (tmp_path / f"{page}_{block.line}.py").write_text("\n" * block.line + block.text)
     options = "--check-untyped-defs", "--follow-imports=silent", "--ignore-missing-imports"
     done = subprocess.run(

@@ -61,7 +61,7 @@ ONLY_IN_WHEELS = ("coordinator/bundled/",)
 TIMEOUT_S = 60
 BASE_PORT = 2379
 OWN_PORTS = (8000, 8001)
-"""Where the servers of an example listen."""
+"""The ports on which the servers of an example listen."""
 OWN_PROGRAMS = Path(sys.executable).parent
 BASH = ["bash", "-euo", "pipefail", "-c"]
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
@@ -113,7 +113,7 @@ def empty(cluster: Cluster) -> None:
             # Sessions of the nodes end by themselves when there are no health checks left.
             with contextlib.suppress(errors.SessionNotFound):
                 client.close_session(session.id)
-        # So that the deaths of services are not recorded during the next block.
+        # Reset the cursor, so that the deaths of services are not recorded during the next block.
         client.put("/system/dead/cursor", "")
         client.delete("", prefix=True)
         for user in client.users():
@@ -123,12 +123,12 @@ def empty(cluster: Cluster) -> None:
 
 
 def environment(cluster: Cluster, folder: Path, programs: Sequence[Path]) -> dict[str, str]:
-    """`programs` are the folders that take the place of this virtual environment on the path."""
+    """Returns the environment for a block. In PATH, the folders in `programs` replace this virtual environment."""
     system = [each for each in os.get_exec_path() if Path(each) != OWN_PROGRAMS]
     outside = {
         name: value
         for name, value in os.environ.items()
-        # Settings of `make test` and pytest must not affect those in a block.
+        # Settings of `make test` and pytest must not affect the make and pytest commands in a block.
         if not name.startswith(("MAKE", "MFLAGS", "PYTEST_ADDOPTS"))
     }
     return outside | {
@@ -138,13 +138,13 @@ def environment(cluster: Cluster, folder: Path, programs: Sequence[Path]) -> dic
         "PATH": os.pathsep.join([*map(str, programs), *system]),
         "PYTHONUNBUFFERED": "1",
         "XDG_STATE_HOME": str(folder),
-        # For `make run` and `make demo`, because the default ports may be in use.
+        # `make run` and `make demo` get other ports, because the default ports may be in use.
         "ARGS": f"--data-dir {folder / 'made'} --base-port {find_base_port(3)}",
     }
 
 
 def with_real_ports(text: str, cluster: Cluster) -> str:
-    """Replaces the default addresses by those of the test's cluster, and of a node that joins it."""
+    """Replaces the default addresses by the addresses of the test's nodes, including a node that joins later."""
     nodes = [*cluster.nodes, plan_next_node(cluster.path, cluster.nodes)]
     ports = {
         str(BASE_PORT + PORTS_PER_NODE * number + offset): int(node.client.split(":")[1]) + offset
@@ -158,7 +158,7 @@ def with_real_ports(text: str, cluster: Cluster) -> str:
 
 
 def on_loopback(text: str) -> str:
-    """Replaces the addresses of machines by some of this one, which only this process uses."""
+    """Replaces the addresses of machines by loopback addresses that only this process uses."""
     number = os.getpid() % (1 << 16)
     return text.replace("10.0.0.", f"127.{number >> 8 or 1}.{number & 255}.")
 
@@ -194,7 +194,7 @@ def run_example(
     programs: Sequence[Path],
     folder: Path,
 ) -> None:
-    """Without `python`, a Python block runs with the interpreter in `programs`."""
+    """Runs an example. If `python` is not given, Python blocks run with the interpreter in `programs`."""
 
     def localized(text: str) -> str:
         text = with_real_ports(text, cluster)
@@ -304,7 +304,7 @@ def test_block_runs(
             run_example(example, live, python, programs, tmp_path)
         except AssertionError as error:
             with connect(live.endpoints) as client:
-                # They may come from another block.
+                # List all keys, because keys left by another block may have caused the failure.
                 error.add_note(f"all keys: {[kv.name for kv in client.range('', prefix=True).kvs]}")
             raise
         return
@@ -320,7 +320,7 @@ def test_block_runs(
 
 @pytest.mark.parametrize("block", of("json"), ids=str)
 def test_json_is_json(block: Block) -> None:
-    # Either one document, or one per line.
+    # A block has either one JSON document, or one per line.
     try:
         json.loads(block.text)
     except ValueError:

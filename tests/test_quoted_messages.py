@@ -10,11 +10,11 @@ from scripts.environment import ROOT
 
 PAGES = ("docs/troubleshooting.md", "docs/reference/messages.md")
 ETCD_PREFIX = "etcdserver: "
-"""etcd's gateway puts it before each of its texts."""
+"""The etcd gateway puts this prefix before each of its error messages."""
 
 
 def quoted(page: str) -> list[str]:
-    """Returns the code in block quotes, and in the first column of tables whose heading there is `message`."""
+    """Returns the code spans in block quotes, and in the first column of tables if its heading is `message`."""
     places = re.findall(r"^> .*", page, re.MULTILINE)
     for rows in re.findall(r"^\| message \|.*\n((?:\|.*\n)+)", page, re.MULTILINE):
         places += re.findall(r"^\| (.*?) \|", rows, re.MULTILINE)
@@ -27,7 +27,7 @@ def joined(source: str) -> str:
 
 
 def occurs(message: str, source: str) -> bool:
-    """`…` stands for any text within a line."""
+    """Returns whether the source contains the message, in which `…` stands for any text within a line."""
     parts = message.removeprefix(ETCD_PREFIX).split("…")
     return re.search(".*".join(map(re.escape, parts)), source) is not None
 

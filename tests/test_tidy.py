@@ -30,7 +30,7 @@ from tests.support.layers import (
 )
 
 pytestmark = pytest.mark.xdist_group("tidy")
-"""All of them read each file only once."""
+"""All these tests run in one worker, so that each file is read only once."""
 
 ROOT = Path(__file__).resolve().parent.parent
 SERVER = ROOT / "coordinator"
@@ -108,7 +108,7 @@ def read_source(path: Path) -> Source:
 
 @cache
 def sources() -> list[Source]:
-    """Returns all Python files, read once, and not while tests are only collected."""
+    """Returns all Python files. They are read once, on first use rather than during test collection."""
     return [read_source(path) for path in find_files(*TREES) if is_python(path)]
 
 
@@ -122,7 +122,7 @@ def imports_of(path: Path, tree: ast.Module) -> Iterator[tuple[int, str]]:
                 package = path.relative_to(ROOT).parts[: -node.level]
                 origin = ".".join(part for part in (*package, origin) if part)
                 origin = origin.removeprefix("client.")
-            # `from coordinator.node import interface` names a module only together with the name.
+            # Append the imported name, because it may be a module, as in `from coordinator.node import interface`.
             yield from ((node.lineno, f"{origin}.{alias.name}") for alias in node.names)
 
 
@@ -287,7 +287,7 @@ def test_nothing_is_unfinished_or_contains_paths_of_a_machine() -> None:
 
 
 def test_no_simple_queue_is_read_with_a_timeout() -> None:
-    """Before Python 3.13, its `get` waits for ever if the timeout passes while the thread does not sleep in it."""
+    """Before Python 3.13, `SimpleQueue.get` hangs if its timeout passes while the thread is not blocked in the wait."""
     report(
         [
             f"{source.name}: the timeout of {name}.get is unreliable: use queue.Queue, or the client's Mailbox"
@@ -341,7 +341,7 @@ def test_unit_tests_do_not_sleep() -> None:
 
 
 def real_sleeps(text: str) -> Iterator[int]:
-    """Yields the lines that sleep. `asyncio.sleep(0)` does not, and neither does any on the virtual clock."""
+    """Yields the lines that really sleep, which excludes `asyncio.sleep(0)` and sleeps on the virtual clock."""
     virtual = re.search(r"^pytestmark = .*\bvirtual_clock\b", text, re.MULTILINE)
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Call):
@@ -380,7 +380,7 @@ def test_the_pins_fit_the_requirements() -> None:
 
 
 def test_the_distributions_fit_together() -> None:
-    """The distribution of the server contains the client library, so it must require what that needs."""
+    """The server's distribution contains the client library, so it must also require the library's dependencies."""
     server, client = (
         tomllib.loads((ROOT / name).read_text())["project"]
         for name in ("pyproject.toml", "client/pyproject.toml")

@@ -79,7 +79,7 @@ def test_http2_requests_of_etcds_api(node: Node) -> None:
     assert b"etcd_server_has_leader 1.0" in curl(http2, f"{base}/metrics")[0]
     value = base64.b64encode(b"x" * 1_000_000).decode()
     put = json.dumps({"key": KEY, "value": value}).encode()
-    # With and without a content length.
+    # Send the body with and without a content length.
     for how_sent in (("--data-binary", "@-"), ("--upload-file", "-", "--request", "POST")):
         assert curl(http2, *how_sent, f"{base}/v3/kv/put", body=put)[1] == "200 2"
     found = json.loads(curl(http2, "--data", json.dumps({"key": KEY}), f"{base}/v3/kv/range")[0])

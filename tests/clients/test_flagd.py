@@ -30,7 +30,7 @@ VERSIONS = ["1.2.3", "v2.0", "1.3.0-beta.2", "1.3.0-beta.11", "nonsense"]
 class Maker:
     """Generates random rules.
 
-    Values are only compared with those of the same type; for others, versions of flagd differ.
+    The rules only compare values of the same type, because versions of flagd disagree about mixed types.
     """
 
     def __init__(self, seed: int) -> None:
@@ -91,7 +91,7 @@ class Maker:
 
 
 def flagd(file: Any, evaluations: list[Any]) -> list[str | None]:
-    """Returns the variants with flagd's evaluator."""
+    """Returns the variants that flagd's own evaluator chooses."""
     python = python_with("openfeature-flagd-core")
     ran = subprocess.run(
         [python, str(PROGRAM)],
@@ -136,7 +136,7 @@ def test_a_rollout_has_the_same_users_in_flagd() -> None:
 
 
 def _compare(maker: Maker, seed: int, file: Any, definitions: dict[str, Definition]) -> None:
-    """Evaluates all flags with both."""
+    """Evaluates all flags with flagd's evaluator and with ours, and compares the results."""
     evaluations = [(key, *maker.user()) for key in definitions for _ in range(USERS)]
     ours = {key: Flag(key, definition) for key, definition in definitions.items()}
     for asked, theirs in zip(evaluations, flagd(file, evaluations), strict=True):

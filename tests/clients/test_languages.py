@@ -103,7 +103,7 @@ class Site:
         self.client = self._connect(user="root", password="secret")
 
     def start(self, kind: str, name: str, *arguments: str, **variables: str) -> Program:
-        """`name` is `service` or `caller`."""
+        """Starts an example program. `name` is `service` or `caller`."""
         folder = self._folder / kind
         if kind == "go":
             self._build(folder, "go", "build", "-buildvcs=false", "-o", f"{folder}/", "./...")
@@ -147,7 +147,10 @@ def greeter() -> Iterator[int]:
 
 @pytest.fixture
 def site(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Iterator[Site]:
-    """`plain`, or `secure`: with TLS, client certificates that give no rights, and a token that does."""
+    """Provides a `plain` or a `secure` site.
+
+    A secure site has TLS, client certificates that give no rights, and a token that gives rights.
+    """
     secure = request.param == "secure"
     if secure:
         authority = Authority(tmp_path)
@@ -180,7 +183,7 @@ def site(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Iterato
 def test_instances_are_listed_exactly_while_they_live(
     site: Site, kinds: tuple[str, ...], pause_s: int
 ) -> None:
-    """A fault lasts until all programs use another node, and a pause at least for `pause_s`."""
+    """Each fault lasts until all programs have moved to another node. A node is paused for at least `pause_s`."""
     cluster, client = site.cluster, site.client
     services = {kind: site.start(kind, "service", kind) for kind in kinds}
     with (
@@ -249,7 +252,7 @@ def test_instances_are_listed_exactly_while_they_live(
     ],
 )
 def test_a_service_drains_and_deregisters_on_sigterm(site: Site, kinds: tuple[str, ...]) -> None:
-    """The first node that it tries is dead."""
+    """The first node that each service tries is dead."""
     site.cluster.kill(1)
     for kind in kinds:
         service = site.start(kind, "service", kind)
@@ -268,7 +271,7 @@ def test_a_service_drains_and_deregisters_on_sigterm(site: Site, kinds: tuple[st
 
 
 def revisions(client: Client) -> dict[str, int]:
-    """An instance that is registered again, or kept by the guard, gets another revision."""
+    """Returns the revision of each instance, which changes if it is registered again or kept by the guard."""
     keys = client.range("/services/web/instances/", prefix=True).kvs
     return {key.name: key.mod_revision for key in keys}
 

@@ -68,7 +68,7 @@ def fresh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     if hard != resource.RLIM_INFINITY and hard < FILES_MIN:
         pytest.skip("this system allows too few open files")
     try:
-        # The usual limit of new programs; the node has to raise it.
+        # Start the node with the usual limit of open files, which it has to raise itself.
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(soft, 1_024), hard))
         try:
             cluster.start(1)
@@ -150,5 +150,6 @@ def test_many_clients_are_served(
         print(f"{kind}: {each / KIB:.1f} KiB each")
         print(f"others: {statistics.median(took_s):.3f} s, at most {max(took_s):.3f} s")
         assert 0 < each < each_bytes_max
-        # Machines that run tests are busy. Without fairness, it would take many seconds.
+        # The bounds allow for a busy machine. Without fair scheduling, the other client's calls would take many
+        # seconds.
         assert statistics.median(took_s) < 0.5 and max(took_s) < 5

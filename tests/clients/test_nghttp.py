@@ -36,11 +36,11 @@ def put(tmp_path: Path) -> str:
 @pytest.mark.ci
 def test_frames(node: Node, put: str) -> None:
     url = f"http://{node.client}/etcdserverpb.KV/Put"
-    # Twice on one connection, with padding, and with a small window.
+    # Send the request twice on one connection, with padding, and with a small window.
     output = run("nghttp", "-v", "-n", "-m2", "-b10", "-w10", "-W12", *GRPC, "-d", put, url)
     assert len(re.findall(r"recv \(stream_id=\d+\) grpc-status: 0", output)) == 2
     assert len(re.findall(r"recv \(stream_id=\d+\) :status: 200", output)) == 2
-    # The only GOAWAY is that of the client.
+    # The server sends no GOAWAY; only the client does.
     assert "recv GOAWAY" not in output and "recv RST_STREAM" not in output
     assert "INVALID" not in output
 

@@ -96,7 +96,7 @@ def test_a_page_sees_changes_at_once(node: Node, client: Client) -> None:
             assert json.loads(page.stdout.readline()) == expected
             client.put("/flags/float", json.dumps({"variants": {"v": 2.5}, "defaultVariant": "v"}))
             assert json.loads(page.stdout.readline()) == expected | {"float": [2.5, "STATIC"]}
-            # Another user, with the tag of the earlier values.
+            # The page switches to another user, but still sends the ETag of the earlier values.
             page.stdin.write("\n")
             page.stdin.flush()
             assert json.loads(page.stdout.readline())["rule"] == [False, "DEFAULT"]

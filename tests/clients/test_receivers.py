@@ -34,7 +34,7 @@ process.stdin.on("end", process.exit).resume();
 def cluster(tmp_path, monkeypatch):
     monkeypatch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
     monkeypatch.setenv("COORDINATOR_REFRESH_NETWORKS", "127.0.0.0/8")
-    # On a busy machine, a refresh takes longer than the default, and would be repeated.
+    # Raise the timeout. On a busy machine, a refresh takes longer than the default timeout, and would be retried.
     monkeypatch.setenv("COORDINATOR_TIMING_WEBHOOK_REQUEST_MS", "60000")
     with closing(Cluster(tmp_path / "cluster")) as cluster:
         cluster.start(1)

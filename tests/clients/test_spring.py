@@ -180,9 +180,10 @@ def ours(node: Node) -> str:
 
 
 def environment(body: str) -> Any:
-    """Returns an environment without its sources, and the values that win in them.
+    """Returns a Spring environment without its property sources, and the effective values of those sources.
 
-    A node also lists empty sources, and does not list each part of a document by itself.
+    The sources can't be compared directly: a node also lists empty sources, and does not list each part of a document
+    separately.
     """
     found = json.loads(body)
     found.pop("version")
@@ -202,7 +203,7 @@ def parsed(path: str, body: str) -> Any:
     if ".json" in path:
         return json.loads(body)
     if ".properties" in path:
-        # Their order has no meaning.
+        # The order of the lines has no meaning.
         return sorted(body.splitlines())
     # This release of Spring's server replaces placeholders after it has put texts in quotes.
     (document,) = read_yaml(body)

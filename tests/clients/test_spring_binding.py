@@ -47,7 +47,8 @@ KINDS = [TYPES.draw(random.Random(f"{SEED} type {number}")) for number in range(
 
 _PAIR = TYPES.record({"x": INTEGER, "y": INTEGER})
 DIFFERENCES = [
-    # The type of `a`, the default document, that of the profile, and what Spring and Python make of them.
+    # Each row has the type of `a`, the default document, the profile's document, and the results in Spring and in
+    # Python.
     (TYPES.record({"a": kind, "b": TEXT}), *rest)
     for kind, *rest in (
         (TEXT, "a: 1.10", "", "1.1", "1.10"),

@@ -37,7 +37,7 @@ KEYS = [f"/{kind}/{n}" for kind in ("kept", "stale", "foreign", "branch") for n 
 def coordinator(*words: object) -> str:
     done = CliRunner().invoke(main, list(map(str, words)), catch_exceptions=False)
     print("$ coordinator", *words, f"\n{done.output}")
-    # These two exit with 1 if something is damaged or lost.
+    # `inspect` and `salvage` exit with 1 if something is damaged or lost.
     assert done.exit_code == 0 or (done.exit_code == 1 and words[0] in ("inspect", "salvage"))
     return done.output
 
@@ -60,7 +60,7 @@ def ask(disaster: Disaster, chance: random.Random) -> tuple[str, list[str]]:
     ours = [c for c in choices if not {*map(str, disaster.strangers)} & {*commands(c)[0]}]
     taken = chance.choice(ours)
     if type(disaster) is Disaster:
-        # No member was rolled back, so the copies may be joined. Otherwise the one that goes furthest has everything.
+        # No member was rolled back, so the copies may be joined. Otherwise the most advanced copy has everything.
         taken = max(ours, key=lambda each: int((*re.findall(r"up to entry (\d+)", each), 10**9)[0]))
     said = "".join(coordinator(*words[1:]) for words in commands(taken))
     return said, [each for each in choices if each != taken]
@@ -77,12 +77,12 @@ def leave_flag(folder: Path) -> None:
 
 
 def usual_cluster(disaster: Disaster, name: str) -> tuple[Member, ...]:
-    """Returns the setting `cluster` in a node's configuration file. The machines of voters have it, and no others."""
+    """Returns the setting `cluster` of a node's configuration file. Only voters have this setting."""
     return disaster.cluster if any(each.name == name for each in disaster.cluster) else ()
 
 
 class WorstElection:
-    """Stands for the nodes: of those that are started first, the most outdated one that can win does."""
+    """Simulates the nodes. Among the nodes that start first, the most outdated electable node wins the election."""
 
     def __init__(self) -> None:
         self.leftover: Path | None = None
@@ -105,7 +105,7 @@ class WorstElection:
         members = logs[-1].members
         assert set(folders) <= {each.name for each in members.members if each.voter}
         assert len(found) > len(members.voters) // 2
-        # At worst, those with a shortened journal vote for anyone.
+        # At worst, members with a shortened journal vote for anyone.
         winner = logs[max(0, len(members.voters) // 2 - found.count(None))]
         state = winner.load()
         self._keys = {key for key in KEYS if state.get(key.encode())}
@@ -122,7 +122,7 @@ class WorstElection:
 
 
 class Nodes:
-    """Real ones."""
+    """Runs real nodes, as the counterpart of `WorstElection`."""
 
     def __init__(self, disaster: Disaster, addresses: list[str]) -> None:
         self.leftover: Path | None = None
@@ -170,7 +170,7 @@ class Nodes:
             )
 
     def keys(self) -> set[str]:
-        """Returns those that every node serves, after it has taken a write."""
+        """Returns the keys that every node serves once it has accepted a write."""
         found, clusters = [], set()
         for endpoint in self._endpoints:
             with connect(endpoint, timeout_s=WAIT_S) as client:
@@ -244,7 +244,7 @@ def check(disaster: Disaster, plan: str, keys: set[str]) -> None:
 
 
 def check_histories(disaster: Rollback | Interruption, others: list[str], keys: set[str]) -> None:
-    """Each write that is not kept is counted in a choice that was not taken."""
+    """Checks that each lost write was reported, under one of the choices that the operator did not take."""
     counts = re.findall(r"the values? of (\d+) key", "\n".join(others))
     assert len(disaster.had - keys) <= sum(map(int, counts))
     if any(key.startswith("/branch/") for key in keys):
@@ -260,7 +260,7 @@ def seeds(quick: int, ci: int, fixed: int, changing: int) -> list[object]:
 
 def recover(disaster: Disaster, nodes: Nodes | WorstElection, seed: int) -> None:
     chance = random.Random(seed)
-    # The machine of the first member is always there, if only with an empty folder.
+    # The first member's machine always survives, though its data folder may be empty.
     disaster.folders["n1"].mkdir(exist_ok=True)
     if chance.random() < 0.5:
         nodes.leftover = disaster.folders["n1"]

@@ -67,13 +67,13 @@ class Run:
     name: str
     program: Program
     state: str
-    """What the program said last."""
+    """The state that the program reported last."""
     decision: str = ""
-    """The state in which an operator keeps it."""
+    """The state that an operator has imposed on the instance."""
 
 
 class Model:
-    """It knows nothing of sessions, connections and nodes."""
+    """A model of which instances should get calls. It ignores sessions, connections and nodes."""
 
     def __init__(self) -> None:
         self.runs: dict[str, list[Run]] = {id: [] for id in IDS}
@@ -117,7 +117,8 @@ class Scenario(AsyncExitStack):
         self.servers = await enter(Servers())
         self.proxy_port = await self.servers.add(PROXY, BALANCER)
         self.operator = await enter(aio.connect(self.cluster.endpoints, timeout_s=SETTLE_S))
-        # Some runs return while the guard keeps them, and no step waits long for those that have crashed.
+        # The guard's window is long enough for some runs to return within it, and short enough that no step waits long
+        # for crashed runs to be removed.
         settings = json.dumps({"guard": {"window_ms": 1000 * TTL_S}})
         await self.operator.put(f"/services/{SERVICE}/settings", settings)
         self.http = await enter(aiohttp.ClientSession())
@@ -196,7 +197,8 @@ class Scenario(AsyncExitStack):
         if not isinstance(run.program, YIELDING):
             await self.crash(run)
             if isinstance(run.program, Eureka) and run.decision == "maintenance":
-                return  # a successor would inherit that or not, depending on whether the lease has ended
+                # Whether a successor inherits the maintenance would depend on whether the lease has expired.
+                return
         await self.start(run.program.id)
 
     # --- steps ----------------------------------------------------------------------------------
@@ -212,7 +214,7 @@ class Scenario(AsyncExitStack):
                 if roll < 0.8:
                     await self.say(run, "passing")
             elif roll < 0.25:
-                # The manual lets a drain end with the session of a PUT.
+                # The manual allows the drain of an instance that was registered by PUT to end with its session.
                 drain = self.chance.random() < 0.5 and not isinstance(run.program, HttpPut)
                 await self.decide(run, "draining" if drain else "maintenance")
             elif roll < 0.4:
@@ -233,7 +235,10 @@ class Scenario(AsyncExitStack):
                 await self.deploy(runs[-1])
 
     async def compact(self) -> None:
-        """Most runs are older than the cluster's history. All are listed at this revision, so none may be forgotten."""
+        """Compacts history, so that most runs are older than it.
+
+        All runs are listed at the compacted revision, so none may be forgotten.
+        """
         while True:
             revision = await self.revision_of(1)
             await self.wait_for_programs()
@@ -250,7 +255,7 @@ class Scenario(AsyncExitStack):
         return [run.program for runs in self.model.runs.values() for run in runs] + self.leaving
 
     async def break_connections(self) -> None:
-        """Most breaks outlast the session. Meanwhile, some runs get a successor."""
+        """Breaks connections, mostly until their sessions expire. Meanwhile, some runs get a successor."""
 
         async def interrupt(program: Program, time_s: float, silently: bool) -> None:
             print(f"  {self.by_port[program.port].name} is away for {time_s:.1f} s, {silently=}")
@@ -289,7 +294,7 @@ class Scenario(AsyncExitStack):
         await self.recover()
 
     async def lose_majority(self) -> None:
-        """One node fails after the other, so the last one has every write, and is not known to be behind."""
+        """Kills two nodes in turn, so that the survivor has every write and is not known to be behind."""
         await self.kill_node()
         victim, survivor = self.chance.sample(self.up, 2)
         node = self.cluster.nodes[survivor - 1]
@@ -321,7 +326,7 @@ class Scenario(AsyncExitStack):
     # --- the verdict ----------------------------------------------------------------------------
 
     async def wait_for_programs(self) -> None:
-        """A run that should get no calls must not pass merely because it has not yet returned."""
+        """Waits for the programs, so that a run that should get no calls can't pass just by being disconnected."""
 
         async def unanswered() -> set[str]:
             return {self.by_port[each.port].name for each in self.programs() if not each.answered}
@@ -337,7 +342,7 @@ class Scenario(AsyncExitStack):
         await agree("registered", listed, {run.name for run in runs})
 
     async def judge(self, who: str, calls: Calls, *, proxies: bool = True) -> None:
-        # Balancers take the instances in turn, so this many calls reach all that they have.
+        # Balancers take the instances in turn, so this many calls reach all instances that a balancer knows.
         series = partial(calls, 2 * len(IDS))
         await agree(f"reached by {who}", series, self.model.allowed(proxies=proxies))
 
@@ -346,7 +351,7 @@ class Scenario(AsyncExitStack):
             await self.judge(name, calls)
 
     async def judge_lookups(self, node: Any, rows: Any) -> None:
-        """Starts a caller for each row. They know only this node, so they start again if it sends them away."""
+        """Starts a caller for each row. The callers know only this node, so they start again if it refuses them."""
 
         async def attempt() -> None:
             async with AsyncExitStack() as stack:
@@ -395,7 +400,7 @@ FURTHER_STEPS = {
     Scenario.freeze_node: 1,
     Scenario.lose_majority: 1,
 }
-"""With how often each is taken in a round."""
+"""The steps, each with the number of times that it occurs in a round."""
 
 
 @pytest.mark.parametrize(

@@ -183,7 +183,7 @@ def test_other_nodes_take_over_the_checks_of_a_killed_node(cluster: Cluster) -> 
             def owner_holds() -> bool:
                 return (kv := client.get(slot)) is not None and kv.text == owner
 
-            # The first node that takes part holds all slots until the others do.
+            # The first node to start holds all slots until the other nodes claim their shares.
             wait_until(owner_holds, WAIT_S, lambda: "the node did not get its slots")
             cluster.kill(holders.index(owner) + 1)
             stack.close()
@@ -193,7 +193,7 @@ def test_other_nodes_take_over_the_checks_of_a_killed_node(cluster: Cluster) -> 
             with listening(port):
                 wait_checks(client, "moved", {"tcp": "passing"})
                 cluster.restart(holders.index(owner) + 1)
-                # It has its share again, and no other node holds the same slots.
+                # The restarted node has its share again, and no other node holds the same slots.
                 wait_until(owner_holds, WAIT_S, lambda: "the node did not get its slots back")
 
 

@@ -88,11 +88,11 @@ async def test_many_calls_find_the_leader_and_its_successor(
 
 
 async def test_a_paused_node_is_detected(cluster: Cluster) -> None:
-    """It keeps its connections open without replying, so calls, a session and a watch must leave it by themselves."""
+    """A paused node keeps its connections open but is silent, so calls, sessions and watches must detect that."""
     leader = await asyncio.to_thread(cluster.leader)
     paused = leader % 3 + 1
     rotated = cluster.endpoints[paused - 1 :] + cluster.endpoints[: paused - 1]
-    # Without the endpoint of the leader, which calls would prefer.
+    # Leave out the endpoint of the leader, which calls would prefer.
     endpoints = [e for e in rotated if e != cluster.endpoints[leader - 1]]
     async with (
         aio.connect(endpoints, shuffle=False) as client,

@@ -63,7 +63,7 @@ def test_schemas_and_a_team_with_few_rights(cluster, tmp_path):
     run("config", "push", team, "--prune", "--all")
     assert run("get", "/config/orders/prod.yml").stdout.strip() == "port: 2"
 
-    # Too large for one request, and the last flag is not the team's.
+    # The flags are too large for one request, and the team may not write the last flag.
     flags = {name: {"variants": {"on": "x" * 500_000}} for name in ("a1", "a2", "a3", "b")}
     run("flag", "import", "-", stdin=json.dumps({"flags": flags}), code=1)
     run("get", "/flags/a1", code=3)

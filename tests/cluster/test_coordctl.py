@@ -430,7 +430,7 @@ def test_status_and_members(shell: Shell, shared_cluster: Cluster) -> None:
     members = shell.json("members")["members"]
     assert [member["name"] for member in members] == ["n1", "n2", "n3"]
     assert [member["client_address"] for member in members] == shared_cluster.endpoints
-    # There is none during an election.
+    # There is no leader during an election.
     wait_until(lambda: sum(each["leader"] for each in shell.json("members")["members"]) == 1)
     statuses = shell.json("status", "--digest")["members"]
     assert [status["name"] for status in statuses] == ["n1", "n2", "n3"]

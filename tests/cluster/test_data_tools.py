@@ -26,12 +26,12 @@ from tests.cluster.stoppable import Stoppable
 
 ROOTS = ("/app/", "/zk/", "/consul/")
 FOLDERS = ("t", "t/a", "t0", "u")
-"""One is inside another, and one begins like another."""
+"""`t/a` is nested in `t`, and the name `t0` begins with `t`."""
 TOOLS = ("export", "import_", "cp", "mv", "diff", "edit", "delete", "undo", "du")
 
 
 def below(view: View, prefix: str) -> dict[str, Content]:
-    """Returns what a copy of a prefix has, by the rest of each key."""
+    """Returns the content that a copy of a prefix should have, indexed by each key without the prefix."""
     return {
         key.removeprefix(prefix): seen.content
         for key, seen in view.items()
@@ -44,7 +44,7 @@ def changed(old: View, new: View) -> set[str]:
 
 
 def is_copy(copy: Content | None, original: Content, *, replaced: bool = False) -> bool:
-    """A key that is replaced may keep an ACL that allows less."""
+    """Returns whether `copy` matches `original`. A key that was replaced may keep a stricter ACL."""
     return (
         copy is not None
         and copy.value == original.value
@@ -59,7 +59,7 @@ class Run:
 
     before: View
     resumed: View
-    """When it went on after a pause; otherwise the same as `before`."""
+    """The view at the time when the tool resumed after a pause. Without a pause, it equals `before`."""
     others: set[str] = field(default_factory=set)
     """The keys that others changed during the pause."""
     after: View = field(default_factory=dict)
@@ -76,7 +76,7 @@ class Task:
     """The prefixes in which others write meanwhile."""
     is_done: Callable[[Run], bool]
     may_change: Callable[[Run, str, View, View], bool] = lambda run, key, old, new: False
-    """Whether it may change a key as it did between two views."""
+    """Returns whether the tool is allowed to make the change that a key shows between two views."""
     env: dict[str, str] = field(default_factory=dict)
 
 
@@ -208,7 +208,7 @@ class Operator:
         return Task(["export", prefix, str(file)], [prefix], is_done)
 
     def copying(self, words: list[str], to: str, sources: Callable[[Run], list[dict]]) -> Task:
-        """`sources`: what it may have read."""
+        """Returns a task that copies keys. `sources` returns the contents that the tool may have read."""
         overwrites = words[0] == "import" or "--overwrite" in words
 
         def may_change(run: Run, key: str, old: View, new: View) -> bool:
@@ -323,7 +323,8 @@ class Operator:
         if not self.revisions:
             return self.delete()
         revisions, client = self.chance.choice(self.revisions[-2:]), self.interfaces.client
-        earlier, left = {}, {}  # by key: its version before the revision; its revision afterwards
+        # For each key, `earlier` has its version before the revision, and `left` has its revision afterwards.
+        earlier, left = {}, {}
         for revision in revisions:
             old, new = (
                 {kv.name: kv.mod_revision for kv in self.interfaces.keys(each)}

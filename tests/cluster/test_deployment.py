@@ -79,7 +79,7 @@ coordctl auth enable
 
 
 def upgrade(operator: Operator, writer: Writer) -> None:
-    """Upgrades all nodes, takes one back, and only then finalizes."""
+    """Upgrades all nodes, downgrades one, and only then finalizes."""
 
     def check(versions: list[str], format_in_use: int) -> None:
         writer.progress()
@@ -92,7 +92,7 @@ def upgrade(operator: Operator, writer: Writer) -> None:
     operator.follow("Go back to the old version")
     check([__version__, EARLIER, __version__], 2)
     assert "n2" in operator.run("coordctl upgrade finalize", code=1)
-    # While n3 is down, a write needs the node that went back.
+    # While n3 is down, a write needs the node that was downgraded.
     operator.run("ssh root@10.0.0.3 systemctl stop coordinator")
     writer.progress()
     for n in (3, 2):
@@ -103,7 +103,7 @@ def upgrade(operator: Operator, writer: Writer) -> None:
 
 
 def fetch_backup(operator: Operator, writer: Writer) -> int:
-    """Fetches a scheduled backup of n1 that has the writes so far, but not all; returns its revision."""
+    """Fetches a scheduled backup of n1 that has the writes so far, but lacks later writes; returns its revision."""
     wanted = writer.progress()
 
     def taken() -> bool:
@@ -164,7 +164,10 @@ def renew(operator: Operator) -> None:
 
 
 def back_up_often(operator: Operator) -> None:
-    """Changed settings take a restart, during which the other two members are needed for a majority."""
+    """Shortens n1's backup interval.
+
+    This takes a restart, during which both other members are needed for a majority.
+    """
     before = process(operator)
     operator.run("printf '[timing]\\nbackup_interval_ms = 3000\\n' >>setup/n1/coordinator.toml")
     assert "nothing was installed" in install(operator, 1, code=2)
@@ -250,7 +253,8 @@ def test_upgrade_set_up_replace_renew_and_restore(tmp_path: Path) -> None:
         assert "can't read" in operator.run(f"{restore_n1} missing.snapshot", code=2)
         assert process(operator) == before
         assert kept <= restore(operator, writer, revision)
-        # It would return to its cluster without the writes that it has acknowledged since.
+        # The restore is refused, because n1 would rejoin its cluster without the writes that it has acknowledged since
+        # the backup.
         assert "--bump-revision" in operator.run(f"{restore_n1} - <backup.snapshot", code=2)
         operator.follow("Replace an authority")
         new_machine(2)
@@ -269,5 +273,5 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     unit = tmp_path / "coordinator.service"
     unit.write_text(re.sub(r"ExecStart=\S+", f'ExecStart="{sys.executable}"', shipped))
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
-    # It only warns of a line that it does not know.
+    # systemd-analyze only warns about unknown lines, so check its warnings too.
     assert done.returncode == 0 and unit.name not in done.stderr, done.stderr

@@ -49,7 +49,7 @@ def wait_for(
         try:
             seen[0] = find(cluster, i, name, type)
         except (dns.resolver.NoNameservers, dns.resolver.LifetimeTimeout):
-            return False  # a node fails queries until it has read its state, or is busy
+            return False  # A node fails queries while it is still loading its state or is busy.
         return seen[0] == expected
 
     wait_until(is_expected, 60.0, lambda: f"node {i} returns {seen[0]}, not {expected}")

@@ -18,7 +18,7 @@ NODE_PORT, AGENT_PORT = 8601, 8602
 
 
 def answers(address, port):
-    """Asks with a connected socket, which drops replies from other addresses, as that of a resolver does."""
+    """Queries through a connected socket, as resolvers do. Such a socket drops replies from other addresses."""
     family, kind, _, _, place = socket.getaddrinfo(address, port, type=socket.SOCK_DGRAM)[0]
     with socket.socket(family, kind) as link:
         link.settimeout(1)

@@ -35,7 +35,7 @@ class Reply:
     status: str = ""
     flags: frozenset[str] = frozenset()
     records: dict[str, set[str]] = field(default_factory=dict)
-    """By section, each as `name type data`."""
+    """The records of each section, in the form `name type data`."""
     text: str = ""
 
     def data(self, section: str = "ANSWER") -> set[str]:
@@ -164,7 +164,7 @@ def test_the_domain_and_reverse_names(named: Cluster, transport: str) -> None:
     assert dig(named, 1, transport, DOMAIN, "NS").data("ADDITIONAL") == {"127.0.0.1"}
     assert dig(named, 1, transport, "-x", "10.0.0.7").data() == {"pay.service.coordinator."}
     assert dig(named, 1, transport, "-x", "fd00::7").data() == {"six.service.coordinator."}
-    # Including instances that are not healthy.
+    # Reverse lookups also find unhealthy instances.
     assert dig(named, 1, transport, "-x", "10.0.0.8").data() == {"down.service.coordinator."}
 
 

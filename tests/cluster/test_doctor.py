@@ -188,7 +188,8 @@ def test_a_member_moves_and_then_two_have_swapped_their_addresses(
     cluster.wait_digests_equal(WAIT_S)
     text = coordctl("doctor", *options)[1]
     assert "look for it" not in text and "is down" not in text
-    cluster.end(stays)  # The two reach each other.
+    # Stop the third member, to show that the two swapped members reach each other.
+    cluster.end(stays)
     with connect(cluster.endpoints[a - 1], timeout_s=WAIT_S) as client:
         assert client.get("/kept").value == b"yes"
         assert {each.id for each in client.members()} == {each.id for each in before.values()}

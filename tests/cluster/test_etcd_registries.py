@@ -30,10 +30,10 @@ FRAMEWORKS = {
     "orders": ("endpoints", {"layout": "endpoints", "prefix": "grpc/orders/"}),
     "stock": ("go-kit", {"layout": "address", "prefix": "/kit/"}),
 }
-"""By the name of the service that each registers."""
+"""The frameworks, by the name of the service that each registers."""
 TTL_S = 10
 LATE_S = 10
-"""How much later than its TTL an instance may be gone on a busy machine."""
+"""How long an instance may outlive its TTL on a busy machine."""
 
 
 def test_services_are_found_through_a_killed_leader_until_their_ttl(cluster: Cluster) -> None:

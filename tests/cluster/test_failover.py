@@ -13,7 +13,7 @@ from tests.cluster.harness import Cluster
 from tests.cluster.load import check_kept, progress, writers
 
 GAP_S_MAX = 2.0
-"""Only for tests marked `full`, as it depends on the machine."""
+"""The longest allowed gap between writes. It depends on the machine, so only tests marked `full` check it."""
 BROKE = "the leader's connection broke"
 STALLED = "the event loop stalled"
 
@@ -53,7 +53,8 @@ async def test_a_killed_node_loses_no_acknowledged_write_and_blocks_no_client(
         await asyncio.to_thread(cluster.kill, number)
         await progress(running)
         if victim == "leader":
-            # The others did not wait for their election timeouts, unless a stall let these pass before the kill.
+            # The followers reacted to the broken connection instead of waiting for their election timeouts, unless a
+            # stall made the timeouts expire before the kill.
             logs = [cluster.log(other) for other in (1, 2, 3)]
             assert any(BROKE in log for log in logs) or any(STALLED in log for log in logs)
         await asyncio.to_thread(cluster.restart, number)
@@ -71,7 +72,8 @@ async def test_a_paused_leader_loses_no_write_and_returns_no_old_data(cluster: C
         await old.put("/k", "before")
         await asyncio.to_thread(cluster.pause, leader)
         await new.put("/k", "after", timeout_s=10)
-        # Requested while the leader was paused, and answered when it resumes: the reply must not be based on old data.
+        # This read is sent while the leader is paused, and answered when it resumes: the reply must not be based on old
+        # data.
         asked = asyncio.create_task(old.get("/k", timeout_s=10))
         await asyncio.sleep(0.2)
         await asyncio.to_thread(cluster.resume, leader)

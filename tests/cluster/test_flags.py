@@ -27,7 +27,7 @@ def definition(**rollout: Any) -> str:
 class Observers:
     """Evaluates the flag in programs, and over HTTP on any running node.
 
-    It must never be turned off again for a user.
+    Once the flag is on for a user, it must stay on.
     """
 
     def __init__(self, cluster: Cluster, views: list[Flags]) -> None:

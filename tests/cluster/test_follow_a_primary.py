@@ -48,7 +48,8 @@ class Story(contextlib.ExitStack):
         self.cluster, self.client, self.folder = cluster, client, folder
         for block in read_blocks(ROOT / "docs/guides/follow-a-primary.md"):
             if "file" in block.words:
-                # So that a paused primary is still listed when the next one registers, however slow the machine is.
+                # Raise the TTL, so that a paused primary is still listed when the next one registers, however slow the
+                # machine is.
                 text = block.text.replace(f"register {SERVICE}", f"register {SERVICE} --ttl 120")
                 (folder / block.words["file"]).write_text(text)
         self._order = runpy.run_path(str(folder / "order.py"))["order"]

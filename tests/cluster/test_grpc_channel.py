@@ -126,7 +126,7 @@ def test_calls_survive_changes_of_servers(
             servers[id] = stack.enter_context(running(cluster, id))
         tally.wait_for("a", "b", "c", "d")
         for id in ("a", "b"):
-            servers[id].communicate(timeout=WAIT_S)  # ends its input
+            servers[id].communicate(timeout=WAIT_S)  # This closes the server's standard input.
             assert servers[id].returncode == 0
             tally.wait_for(*(set("abcd") - set("ab"[: "ab".index(id) + 1])))
         assert not tally.errors, "calls failed although servers only started, drained and stopped"

@@ -109,7 +109,7 @@ def cut_off(connection: socket.socket) -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells of unacknowledged pings")
 @pytest.mark.usefixtures("front_only")
 def test_held_calls_that_are_cut_off_silently_are_all_kept(cluster: Cluster) -> None:
-    """Their connections break one after another, and each grace ends before the next one begins."""
+    """The calls' connections break one after another, and each grace period ends before the next begins."""
     address, path = cluster.endpoints[0], "/api/v1/services/fleet"
     body = json.dumps({"address": "10.0.0.1", "port": 80, "ttl_s": 7, "disconnect_grace_s": 0})
 

@@ -43,7 +43,7 @@ def test_haproxy_drops_the_last_instance_only_when_told(cluster, tmp_path, name,
     (tmp_path / "haproxy.cfg").write_text("global\n    maxconn 100\n    nbthread 1\n" + text)
 
     def reaches(*expected):
-        """An empty text stands for an error from HAProxy."""
+        """Waits until requests get the expected answers. An empty string stands for an error from HAProxy."""
         began = time.monotonic()
         wait_until(
             lambda: {fetch(front) for _ in range(4)} == {*expected},

@@ -76,7 +76,7 @@ def test_a_crash_is_noticed_through_a_proxy(cluster: Cluster, tmp_path, how, kin
     with proxy(kind, cluster, tmp_path) as address, program(how, address) as process:
         wait_until(lambda: service(direct)["instances"])
         if how == "http1":
-            # The proxy holds nothing back.
+            # The proxy does not buffer the response.
             assert b": ping\n" in iter(process.stdout.readline, b"")
         process.kill()
         assert time_until_gone(direct) < 2

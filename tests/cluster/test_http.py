@@ -84,7 +84,7 @@ def test_the_manual_names_only_routes_that_exist(shared_cluster: Cluster) -> Non
     for name in re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(description)):
         assert name in description["components"]["schemas"]
     pages = "".join(page.read_text().partition(MARK)[0] for page in (ROOT / "docs").rglob("*.md"))
-    # In these, a program joins the path from parts.
+    # Skip the blocks that quote source files, because those programs build their paths from parts.
     pages = re.sub(r"```\w+ from=.*?```", "", pages, flags=re.DOTALL)
     named = {path.rstrip(".,") for path in re.findall(rf"{API}/[\w./%-]+", pages)}
     for route in description["paths"]:

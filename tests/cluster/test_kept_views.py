@@ -67,7 +67,7 @@ def test_programs_start_while_the_whole_cluster_is_down(
         programs.append(program)
         assert found == ["False", "a"]
         wait_until(path.exists, 10, lambda: "no file")
-        # All nodes at once, without a shutdown.
+        # Kill all nodes at once, without a graceful shutdown.
         program.kill()
         for node in (1, 2, 3):
             cluster.kill(node)

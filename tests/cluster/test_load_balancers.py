@@ -77,7 +77,7 @@ def test_a_subscription_leaves_a_node_that_hangs(cluster: Cluster, tmp_path, kin
 def test_the_default_limits_of_a_proxy(shared_cluster: Cluster, tmp_path, kind: str) -> None:
     with (
         proxy(kind, shared_cluster, tmp_path) as address,
-        # Without numbers, a write that a proxy interrupts is not repeated.
+        # Without numbered writes, a write that a proxy interrupts is not repeated.
         coordinator_client.connect(address, numbered_writes=False) as client,
         contextlib.ExitStack() as stack,
     ):

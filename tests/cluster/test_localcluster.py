@@ -217,9 +217,9 @@ def test_a_folder_that_can_not_be_created_is_a_clear_error(run: Run, tmp_path: P
 
 
 def bind_second_port(taken: socket.socket) -> int:
-    """Binds a port of the second node, and returns that of the first.
+    """Occupies a port of the second node, and returns the first node's port.
 
-    Tries again if another program uses some of them.
+    Tries again if another program is using one of the ports.
     """
     while True:
         port = find_base_port(3)
@@ -358,7 +358,7 @@ def test_the_foreground_command_shows_problems_and_the_level_that_was_asked_for(
 def test_a_closed_pipe_does_not_stop_the_cluster(folder: Path, run: Run) -> None:
     with foreground(folder, 1) as running:
         assert running.stdout is not None
-        # Until then, the end of a node would also end the start of the cluster.
+        # Wait until the cluster has started, because killing a node earlier would abort the start.
         read_until(running, "Ctrl-C stops them.")
         running.stdout.close()
         # The log of the node grows, but nothing reads the output of the command.

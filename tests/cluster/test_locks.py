@@ -66,7 +66,7 @@ class Program:
     lines: list[str] = field(default_factory=list)
 
     async def read(self) -> None:
-        """Reads its output until it ends."""
+        """Reads the program's output until the program exits."""
         assert self.running.stdout is not None
         async for line in self.running.stdout:
             self.lines.append(line.decode().strip())

@@ -23,12 +23,12 @@ pytestmark = pytest.mark.ci
 
 GAP_S_MAX = 2.0
 BUSY_GAP_S_MAX = 10.0
-"""Beside other tests, any process may stand still for seconds."""
+"""The bound is generous, because any process may stall for seconds while other tests run."""
 
 
 @dataclass
 class Tally:
-    """The outcomes of a client's writes. It only retries those that were certainly not applied."""
+    """The outcomes of a client's writes. The client only retries writes that were certainly not applied."""
 
     acknowledged: int = 0
     failed: list[str] = field(default_factory=list)
@@ -148,7 +148,7 @@ async def test_a_first_node_that_lost_its_data_is_refused_and_replaced(cluster: 
         for path in Path(node.data_dir).glob("*"):
             if path != node.log:
                 path.unlink()
-        # It may serve briefly before it is refused.
+        # The node may serve briefly before it is refused.
         with contextlib.suppress(ClusterError):
             await asyncio.to_thread(cluster.restart, lost)
         await asyncio.to_thread(

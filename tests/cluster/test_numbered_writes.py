@@ -75,7 +75,7 @@ async def test_each_write_is_applied_once_while_leaders_are_killed(cluster: Clus
                 group.create_task(appender.run(stop))
             for _ in range(2):
                 leader = await asyncio.to_thread(cluster.leader)
-                # While writes are in progress: they may or may not be in the leader's journal.
+                # Kill the leader while writes are in progress, which may or may not have reached its journal.
                 await progress(appenders, 5)
                 await asyncio.to_thread(cluster.kill, leader)
                 await progress(appenders, 5)
@@ -91,7 +91,7 @@ async def test_each_write_is_applied_once_while_leaders_are_killed(cluster: Clus
 
 
 def from_node(cluster: Cluster, node: int) -> list[str]:
-    """Returns all endpoints, beginning with that of the node."""
+    """Returns all endpoints, beginning with the given node's."""
     return cluster.endpoints[node - 1 :] + cluster.endpoints[: node - 1]
 
 

@@ -113,7 +113,7 @@ CHOOSE_NOTHING = {
     *("HTTP API", "/services", "Register", "Hold", "Deregister", "SetState"),
     *("ListMachines", "DrainMachine", "dead services"),
 }
-"""What tells no caller whom to call. The HTTP API has a row for each path."""
+"""The gateways, paths and methods that give callers no endpoints. The HTTP API has a row for each path."""
 
 INDEXED = (
     *(f"/api/v1/services/{service}" for service in SERVICES),

@@ -111,7 +111,7 @@ WRITERS: dict[int, Callable[[Node, int], Registered]] = {
     8005: by_eureka,
     8006: by_zookeeper,
 }
-"""By the port of their instance."""
+"""The functions that register an instance, by the port of that instance."""
 READERS = (in_library, in_dns, in_consul, in_eureka)
 
 
@@ -133,7 +133,7 @@ def test_every_interface_sees_the_instances_of_all(cluster: Cluster) -> None:
             registered.pop(port).close()
             removed_at = time.monotonic()
             for read, node in views:
-                # Only a question that was asked too late counts, however long a busy machine takes to answer it.
+                # Lateness is measured when a query is sent, so a slow answer on a busy machine does not count.
                 while (asked_at := time.monotonic()) and read(node) != registered.keys():
                     late_s = asked_at - removed_at
                     assert late_s < REMOVAL_S, f"{write.__name__}, {read.__name__}, {node.name}"

@@ -55,17 +55,20 @@ NEED_A_STATE = {"starting", "failing", "timeout", "check"}
 
 CELLS_AT_ONCE_MIN, CELLS_AT_ONCE_MAX = 4, 50
 TICK_S, CALM_TICKS = 0.04, 3
-"""A further cell begins after so many punctual ticks. On a busy machine, too many cells would starve each other."""
+"""Another cell starts after `CALM_TICKS` timer ticks were on time.
+
+On a busy machine, too many cells would starve each other.
+"""
 STALL_S = 1.0
-"""If this process is late by more, its programs may miss their deadlines."""
+"""If this process stalls for longer than this, its programs may miss their deadlines."""
 CELLS_IN_CI = 160
 REPEATS_MAX = 3
 LOOKS_MAX = 30
-"""A cell is wrong after so many looks, which take about 25 s. Counting looks gives a busy machine more time."""
+"""A cell fails after this many polls, which take about 25 s. Counting polls gives a busy machine more time."""
 LOOK_PAUSES_S = (0.1, 0.2, 0.4, 0.6, 0.8, 1.0)
-"""The last one is repeated."""
+"""The pauses between polls. The last pause is repeated."""
 AFTERMATH_S = 0.5
-"""A look that agrees with the model is repeated after this time, as a fault may come a moment after its cause."""
+"""A poll that agrees with the model is repeated after this time, because a fault may show up with a delay."""
 PEER = "peer"
 HOUR_MS = 3_600_000
 
@@ -76,7 +79,10 @@ class Cell(NamedTuple):
     check: str
     first: str
     link: str
-    """`then`, or `during`: the break lasts until the second event, or the replaced program goes on running."""
+    """How the second event relates to the first: `then` or `during`.
+
+    With `during`, a connection break lasts until the second event, and a replaced program keeps running.
+    """
     second: str
 
     def __str__(self) -> str:
@@ -95,7 +101,7 @@ def all_cells() -> Iterator[Cell]:
 
 
 def one_of_each_pair(chance: random.Random) -> list[Cell]:
-    """Returns each pair for each interface, with any start and check."""
+    """Returns one cell for each interface and pair of events, with a random initial state and check."""
     variants = defaultdict(list)
     for cell in all_cells():
         variants[cell.kind, cell.first, cell.link, cell.second].append(cell)
@@ -129,7 +135,7 @@ class Elections:
 
 
 class Stage(AsyncExitStack):
-    """What the cells share."""
+    """The resources that all cells share."""
 
     def __init__(self, cluster: Cluster, operator: aio.Client, folder: Path) -> None:
         super().__init__()
@@ -138,7 +144,10 @@ class Stage(AsyncExitStack):
         self.stalls = 0
 
     async def play(self, cells: list[Cell]) -> dict[Cell, str]:
-        """Returns the wrong cells. Only a stall, or an unplanned loss of a session or leader, repeats a cell."""
+        """Runs the cells, and returns the failed cells.
+
+        A cell is retried only after a stall, or after an unplanned loss of a session or leader.
+        """
         await (await self.enter_async_context(self.probes)).start()
         entry = json.dumps({"layout": "endpoints", "prefix": Etcd.PREFIX})
         await insist(lambda: self.operator.put("/system/registries/test", entry))
@@ -180,7 +189,7 @@ class Stage(AsyncExitStack):
 
 
 class Play(AsyncExitStack):
-    """Plays one cell: does each thing to the real programs and to the model, and compares them."""
+    """Runs one cell: applies each event to the real programs and to the model, and compares the results."""
 
     def __init__(self, stage: Stage, cell: Cell) -> None:
         super().__init__()
@@ -188,7 +197,7 @@ class Play(AsyncExitStack):
         self.service, self.model = f"pay-{next(stage.numbers)}", Model()
         self.programs: dict[Run, Program] = {}
         self.addresses: dict[str, tuple[int, dict[str, Any] | None]] = {}
-        """By the name of a server: its port, and the definition of its check."""
+        """The port and the check definition of each server, by the server's name."""
         self.seen: dict[Run | None, Any] = {}
         """The instance of each run, as it was last listed."""
         self.sessions: dict[Program, Any] = {}
@@ -215,7 +224,11 @@ class Play(AsyncExitStack):
                 print(f"{self.cell}: {self.fault}")
 
     async def lost_another_session(self) -> bool:
-        """History shows that for a listed run, and the programs know it for those that wait or were removed."""
+        """Returns whether a session ended unplanned.
+
+        For a listed run, history shows the loss. For a run that is waiting or was removed, its program knows of the
+        loss.
+        """
         present = (program for run, program in self.programs.items() if not run.away)
         if any(program.session != self.sessions[program] for program in present):
             return True
@@ -244,7 +257,7 @@ class Play(AsyncExitStack):
             await self.decide(start)
 
     async def end(self) -> None:
-        """Undoes what still lasts, which shows what the cluster has remembered."""
+        """Ends the events that are still in effect, which reveals the state that the cluster has remembered."""
         await self.mend()
         if (run := self.model.listed()) and run.decision:
             await self.decide("")
@@ -307,7 +320,10 @@ class Play(AsyncExitStack):
     async def start(
         self, kind: type[Program], name: str, *, ready: bool = True, alone: bool = True
     ) -> None:
-        """A new run gets no calls until it has passed its check, or else has said that it is ready."""
+        """Starts a run.
+
+        It gets no calls until it has passed its check or, without a check, has reported that it is ready.
+        """
         checked = self.cell.check in CHECKS
         state = "passing" if (ready and checked) or ROWS[kind].has("no-state") else "starting"
         run = Run(name, ROWS[kind], state, "" if checked else "passing", self.cell.check == "http")
@@ -338,7 +354,10 @@ class Play(AsyncExitStack):
         await self.programs[run].say(state)
 
     async def resume(self) -> None:
-        """When a run is listed again, its checks begin anew, and it repeats a state that the cluster can't know."""
+        """Handles a run that is listed again.
+
+        Its checks start over, and the program resends any state that the cluster can't know.
+        """
         if (run := self.model.listed()) and not run.away:
             await self.judge(calls=False)
             forgotten = run.row.returns_by == "renewal" or run.row.drain_ends_by == "break"
@@ -373,7 +392,7 @@ class Play(AsyncExitStack):
         self.doomed.add(self.seen[run].mod_revision)
 
     async def on_guard(self, run: Run) -> None:
-        """A break in which another instance of the service is lost first."""
+        """Breaks the connection after another instance of the service was lost, so that the guard steps in."""
 
         async def peer_state() -> str:
             found = [each for each in await self.instances() if each.id == PEER]
@@ -384,7 +403,7 @@ class Play(AsyncExitStack):
         await self.expect("guarded", peer_state)
         self.model.spares = {PEER}
         if run.result == "critical" and self.cell.check == "http" and self.seen[run].session:
-            # A probe that fails after the last contact does not count, so there must be a later one.
+            # A probe that fails after the program's last contact does not count, so send another keep-alive.
             with suppress(*FAILURES):
                 path = f"/api/v1/sessions/{self.seen[run].session}/keepalive"
                 async with self.programs[run].http.post(
@@ -392,7 +411,7 @@ class Play(AsyncExitStack):
                 ):
                     pass
         await self.on_break(run)
-        # The mark for a lost host only lasts as long as the window.
+        # The mark for a lost host only lasts as long as the guard's window.
         if not run.row.has("hosted"):
             await self.let_guard_keep(0)
 
@@ -401,7 +420,7 @@ class Play(AsyncExitStack):
         await insist(lambda: self.operator.put(f"/services/{self.service}/settings", settings))
 
     async def mend(self, action: Awaitable[None] | None = None, *, changed: bool = False) -> None:
-        """Ends a break, if there is one. The program begins `action` before that."""
+        """Restores broken connections, if there are any. The program begins `action` while still disconnected."""
         away = [run for run in self.model.runs if run.away]
         async with asyncio.TaskGroup() as tasks:
             if action:
@@ -420,7 +439,7 @@ class Play(AsyncExitStack):
                 await self.operator.deregister(self.service, PEER)
 
     async def on_update(self, run: Run, event: str = "update") -> None:
-        """The probe is silent, so only a result that was kept lets calls arrive."""
+        """Updates the registration. The probe gets no answer, so calls arrive only if its earlier result was kept."""
         program, was_removed = self.programs[run], run.removed
         if event == "update":
             run.edition += 1
@@ -441,7 +460,7 @@ class Play(AsyncExitStack):
         await self.on_update(run, "reload")
 
     async def on_restart(self, run: Run) -> None:
-        """The new program has the same address. It starts at once, unless the cluster would then miss the restart."""
+        """Restarts the program at the same address, at once unless the cluster would then miss the restart."""
         kind = type(self.programs[run])
         await self.exit(run)
         if run.row.run_is != "named" and not run.away:
@@ -482,7 +501,7 @@ class Play(AsyncExitStack):
         return await self.judge()
 
     async def on_check(self, run: Run) -> None:
-        """A check that passes begins to fail, and the other way round."""
+        """Makes a passing check fail, or a failing check pass."""
         if self.cell.check in CHECKS:
             action = self.report(run, "critical" if run.result == "passing" else "passing")
         else:
@@ -521,7 +540,10 @@ class Play(AsyncExitStack):
         return await insist(lambda: self.operator.instances(self.service))
 
     async def judge(self, *, calls: bool = True) -> None:
-        """It also compares the listing: otherwise a run that should get no calls would pass by being absent."""
+        """Compares the calls and the listing with the model.
+
+        If only calls were compared, a run that should get no calls would pass by being absent.
+        """
         run = self.model.listed()
         names = {port: name for name, (port, _) in self.addresses.items()}
 
@@ -588,7 +610,7 @@ def cluster(
     monkeypatch: pytest.MonkeyPatch,
     front_only: None,
 ) -> Iterator[Cluster]:
-    """Its guard also protects the small services of the cells."""
+    """A cluster whose guard also protects the small services of the cells."""
     monkeypatch.setenv("COORDINATOR_LIMITS_GUARD_INSTANCES_MIN", "1")
     yield from run_cluster(tmp_path / "cluster", request)
 

@@ -15,7 +15,7 @@ from tests.cluster.harness import Cluster
 
 pytestmark = pytest.mark.full
 
-# Both keep making calls, so that answers are under way when they pause.
+# Both programs keep making calls, so that answers are under way when they pause.
 BLOCKING = """
 import contextlib, sys, time, coordinator_client
 with coordinator_client.connect(sys.argv[1], shuffle=False, transport=sys.argv[2]) as client:
@@ -56,7 +56,8 @@ def test_a_program_is_removed_when_it_is_killed_and_not_before(
     ):
         try:
             program.stdout.readline()
-            # Longer than the timeouts of a call's attempt and of the call, and than the node waits for a PING.
+            # The pauses exceed the timeout of one attempt, the timeout of a whole call, and the time for which the node
+            # waits for a PING.
             for pause_s in (2.2, 5.5, 17):
                 program.send_signal(signal.SIGSTOP)
                 time.sleep(pause_s)
@@ -68,5 +69,5 @@ def test_a_program_is_removed_when_it_is_killed_and_not_before(
             observer.put("/elected", "")
         finally:
             program.kill()
-        # Well before the TTL.
+        # The removal comes well before the TTL ends.
         assert removals.next(5).events[0].cause is Cause.CONNECTION_LOST

@@ -113,7 +113,7 @@ def test_a_member_with_a_wrong_certificate_never_takes_part(
                 fleet.wait_log(i, "its certificate is not accepted", begun[i - 1])
             assert "connected to member" not in cluster.log(3)[begun[2] :]
         finally:
-            # With a valid certificate it takes part again, without a restart.
+            # With a valid certificate the member takes part again, without a restart.
             fleet.files[3].certify(ours)
             restart.join()
         fleet.wait_log(3, "connected to member", begun[2])
@@ -126,14 +126,14 @@ def test_a_member_with_a_wrong_certificate_never_takes_part(
 def test_an_authority_is_replaced(
     fleet: Fleet, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """All nodes accept both authorities, then get certificates of the new one, then accept only that.
+    """All nodes trust both CAs, then get certificates from the new CA, then trust only the new CA.
 
-    None is restarted.
+    No node is restarted.
     """
     for name in ("old", "new", "lasting"):
         (tmp_path / name).mkdir()
     old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
-    # The harness needs these to query the nodes at any time.
+    # The harness needs a CA that stays valid, and a file that trusts both other CAs, to query the nodes at any time.
     lasting = Authority(tmp_path / "lasting")
     both = tmp_path / "both.pem"
     both.write_bytes(old.file.read_bytes() + new.file.read_bytes())
@@ -182,7 +182,10 @@ def test_an_authority_is_replaced(
 def test_tls_is_enabled_in_a_running_cluster(
     fleet: Fleet, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two rolling restarts. After the first, all nodes support TLS; after the second, all require it."""
+    """Enabling TLS takes two rolling restarts.
+
+    After the first, all nodes support TLS; after the second, all require it.
+    """
     authority = Authority(tmp_path)
     certificate, key = authority.certify("user", "ann")
     optional = ("tls_optional", "peer_tls_optional") if HOST == "front" else ("peer_tls_optional",)

@@ -131,7 +131,10 @@ async def play(cluster: Cluster) -> Lines:
 
 @pytest.fixture(scope="module")
 def seen(shared_cluster: Cluster) -> dict[str, Lines]:
-    """The results of the programs, by recipe. Nodes are only killed here, and run again when the tests begin."""
+    """The output of the programs, by recipe.
+
+    Only this fixture kills nodes, and they are running again when the tests begin.
+    """
     found: dict[str, Lines] = {}
     for line in asyncio.run(play(shared_cluster)):
         found.setdefault(line["recipe"], []).append(line)

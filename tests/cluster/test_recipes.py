@@ -23,7 +23,7 @@ TTL_S = 30
 
 @pytest.fixture
 async def clients(cluster: Cluster) -> AsyncIterator[list[aio.Client]]:
-    """One client for each node, which it prefers; all know all endpoints."""
+    """One client per node. Each client prefers its own node, but knows all endpoints."""
     async with AsyncExitStack() as stack:
         yield [
             await stack.enter_async_context(

@@ -27,7 +27,7 @@ TTL_S, GRACE_S = map(int, re.search(r"ttl_s=(\d+), disconnect_grace_s=(\d+)", MA
 DOWN_S = int(re.search(r"down for up to (\d+) s", MANUAL)[1])
 SILENCE_S, PAUSE_S = 5, 0.1
 STATES = ("passing", "maintenance", "draining") * 2
-"""One instance for each in every interface, so that each node gets some."""
+"""Each interface registers one instance per entry, which is enough for every node to get some instances."""
 INSTANCE = {"address": "127.0.0.1", "port": 80, "state": "starting"}
 
 
@@ -131,10 +131,10 @@ def test_instances_stay_as_they_are(cluster, tmp_path, kind, trouble):
             frozen = leader if trouble == "frozen-leader" else leader % 3 + 1
             cluster.pause(frozen)
             time.sleep(TTL_S + SILENCE_S)
-            # It now finds the connections closed that its programs have left.
+            # The resumed node now notices that its programs have closed their connections.
             cluster.resume(frozen)
             time.sleep(GRACE_S + 2)
-        # With the same sessions, none was unlisted in between.
+        # Unchanged sessions prove that no instance was removed in between.
         assert instances() == before
 
 

@@ -73,7 +73,7 @@ def test_an_instance_is_found_on_all_nodes_through_all_interfaces(
         assert (seen.id, seen.session, seen.state.status) == ("n-1", session, "warning")
         for i in (1, 2, 3):
             wait_for(shared_cluster, i, {"10.0.0.7"}, "native.service.coordinator.")
-        # The other way round, too.
+        # An instance that the library registers is also found through the Registry service.
         with client.register("native", "10.0.0.8", 80, id="n-2"):
             assert [each.id for each in listed(one, "native")] == ["n-1", "n-2"]
         changes = view.changes()

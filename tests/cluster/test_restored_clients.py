@@ -27,7 +27,7 @@ TTL_S = 600
 WAIT_S = 60
 
 Story = Iterator[None]
-"""What a client does before the backup, then between it and the restore, and then afterwards; it yields in between."""
+"""A generator with a client's actions. It yields once for the backup to be taken, and once for the restore."""
 
 
 def of_library(node: Node) -> Story:

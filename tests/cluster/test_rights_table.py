@@ -29,7 +29,7 @@ from tests.unit.cli.test_purposes import USES, enter
 
 WAIT_S = 60
 USER = "dns"
-"""DNS answers with the rights of this user, and all other interfaces take any."""
+"""DNS answers with the rights of this user, and all other interfaces work with any user."""
 ROWS = dict(
     re.findall(
         r"^\| (.+?) \| (.+?) \|",

@@ -52,7 +52,7 @@ def running(command, folder, cluster, files=FILES, port=None):
 
 @contextlib.contextmanager
 def load(view):
-    """Sends POSTs without retries, and over kept connections. Yields how many each server has answered."""
+    """Sends POSTs over persistent connections, without retries. Yields the number of answers from each server."""
     answered, balancer = Counter(), view.balancer()
 
     def call_plainly():

@@ -159,7 +159,7 @@ class Network:
 
 
 def check_strangers(network_: Network, ours: Authority, other: Authority) -> None:
-    """A new member can't join without a valid certificate, and can with one."""
+    """Checks that a new member can join only with a valid certificate."""
     further = network_.further
     network_.coordctl(ours, "member", "add", further.name, f"{further.host}:2380")
     further.files.certify(ours)
@@ -233,7 +233,7 @@ def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path)
         node.wait_log(SERVING)
 
         def put(machine: Machine) -> str:
-            """Returns the error."""
+            """Tries a write from a machine, and returns the error."""
             command = (*COORDCTL, f"--endpoints={node.host}:2379", f"--cacert={authority.file}")
             done = subprocess.run(
                 [*machine.command, *command, "put", "/a", "1"], capture_output=True, text=True
@@ -247,7 +247,7 @@ def test_a_node_with_login_required_is_set_up_on_its_own_machine(tmp_path: Path)
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_documented_steps_on_three_machines(tmp_path: Path) -> None:
-    """By hand, as docs/operate/deploy.md says, each machine with only the files that it needs."""
+    """Follows the manual setup of docs/operate/deploy.md. Each machine gets only the files that it needs."""
     examples = find_examples(read_blocks(ROOT / "docs/operate/deploy.md"))
     certificates, start, *further = next(each for each in examples if "machines" in each[0].words)
     create, one, use = certificates.text, start.text, script_of(further)

@@ -36,9 +36,12 @@ needs_proc = pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc"
 class Row(NamedTuple):
     command: str
     ready: str
-    """What it prints once it runs."""
+    """The text that the command prints once it is running."""
     codes: dict[signal.Signals, int]
-    """The signals that end it, with the exit code; negative: it dies. It survives the others."""
+    """The exit code for each signal that ends the command.
+
+    A negative code means that the signal kills it. The command survives all other signals.
+    """
 
 
 def dies(*numbers):
@@ -183,7 +186,7 @@ def test_a_local_cluster_ignores_sighup_under_nohup(tmp_path):
 
 @contextlib.contextmanager
 def hailing(program: Bridge):
-    """Keeps signalling all processes of a program, from its first handler on."""
+    """Keeps signalling all processes of a program, once it has installed its first signal handler."""
     done = threading.Event()
 
     def send():
@@ -249,7 +252,7 @@ def test_a_service_outlives_the_reader_of_its_log(nodes, tmp_path, name):
 def test_sighup_during_the_start_causes_a_reload_afterwards(tmp_path):
     os.mkfifo(settings := tmp_path / "settings")
     with running(tmp_path, SERVE.format(*find_free_ports(2)), f"--config={settings}") as node:
-        # This returns when the node begins to read its settings.
+        # Opening the file returns when the node begins to read its settings.
         with settings.open("w"):
             node.process.send_signal(SIGHUP)
         node.wait(lambda: "serving" in node.said() or node.process.poll())

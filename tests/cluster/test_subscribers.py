@@ -46,7 +46,7 @@ def test_subscribers_of_all_nodes_and_the_node_that_is_missing(cluster):
         stack.callback(cluster.recover)
         everyone = [(["api"], False), (["cron"], False), (["web"], False)]
         wait_until(lambda: listed() == (0, everyone, {}), 60)
-        # A registration watches its own key, which makes it no subscriber.
+        # A registration watches its own key, but that does not make it a subscriber.
         assert json.loads(complete("-o", "json", "subscribers", "api"))["subscribers"] == []
         lines = [line.split() for line in complete("subscribers").splitlines()]
         assert lines[1:] == [[service, "db", "1"] for service in ("api", "cron", "web")]

@@ -43,7 +43,7 @@ class Site(Fleet):
         self.setup, self.admin = folder / "setup", folder / "setup/admin"
         hosts = [f"127.0.0.{i}" for i in NUMBERS]
         self.coordinator("init", *hosts, "--alias", "127.0.0.1", "--dir", self.setup)
-        # Until the nodes have their ports.
+        # Hide the context until the ports of the nodes are known.
         self._context = json.loads((self.admin / "context.json").read_text())
         (self.admin / "context.json").unlink()
         for i in NUMBERS:
@@ -189,7 +189,7 @@ def test_the_authority_is_replaced_while_clients_write(
         return site.coordinator("certs", "replace-authority", site.setup, name, code=code)
 
     def connect_anew() -> None:
-        """Members and clients only show their certificates when they connect."""
+        """Forces new connections, because members and clients present their certificates only when they connect."""
         site.cluster.use_environment()
         site.cluster.restart(site.cluster.leader())
         site.cluster.wait_ready()

@@ -54,7 +54,7 @@ def test_a_user_keeps_its_sessions_and_rights_when_the_leader_dies(cluster: Clus
                     pass
             assert registration.registered and lock.held
             cluster.restart(leader)
-        # The tests compare the states of the nodes, which requires the role root.
+        # Turn authentication off, because the fixture compares the nodes' states, which would require the role root.
         root.disable_auth()
 
 

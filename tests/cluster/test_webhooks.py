@@ -19,7 +19,7 @@ pytestmark = pytest.mark.full
 
 KILLS = 3
 WRITES = 60
-"""Time between two kills."""
+"""The number of writes between two kills."""
 
 
 @pytest.fixture(autouse=True)

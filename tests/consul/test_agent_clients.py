@@ -146,7 +146,7 @@ def test_lock_template_and_haproxy(cluster, processes):
     processes.kill("db1")
     processes.kill("lock")
     wait_until(lambda: not session() and "Session" not in api.get("kv/other").json[0], 60)
-    # The guard keeps the instances for its window of 30 s, and their marks go up to 30 s after that.
+    # The guard keeps the instances for its window of 30 s, and their marks are removed up to 30 s after that.
     wait_until(lambda: result.read_text().endswith(" 0"), 120)
 
 

@@ -178,7 +178,7 @@ def test_the_catalogs_agree_after_each_step(tmp_path):
 
 def run_steps(fleets):
     def step(name, action, expected):
-        """Waits until both show the same, and that is what the step should lead to."""
+        """Runs an action, and waits until both fleets show the same, expected result."""
         views = []
 
         def agree():

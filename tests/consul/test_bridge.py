@@ -57,7 +57,7 @@ def arguments(real: Api, node: Cluster, *more: str) -> list[str]:
 
 
 def test_three_services_move_and_return(real, node, tmp_path) -> None:
-    """With two bridges, of which neither may copy what the other has written."""
+    """Two bridges run at once, and neither may copy what the other has written."""
     with (
         connect(node.endpoints) as client,
         bridging(tmp_path / "one", *arguments(real, node)) as one,

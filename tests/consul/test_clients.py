@@ -44,7 +44,7 @@ def address(cluster):
 
 
 def kill_nodes(cluster, progress):
-    """Kills the node that the clients use, and then the leader; `progress` returns once the clients have made some."""
+    """Kills the clients' node, and then the leader. `progress` waits until the clients have made progress."""
     for victim in (lambda: 1, cluster.leader):
         progress()
         cluster.kill(victim())
@@ -105,7 +105,10 @@ def test_consul_kv(cluster, address):
 
 @pytest.mark.parametrize("holders", [1, 2])
 def test_consul_lock(cluster, holders, tmp_path):
-    """The command gives up when its connection breaks, as it does without its agent, so its own node stays."""
+    """The node that `consul lock` uses is not killed.
+
+    The command gives up when its connection breaks, as it does when it loses a real agent.
+    """
     own = cluster.leader() % 3 + 1
     address = api_of(cluster, own).address
     child = "import os, sys; os.mkdir(sys.argv[1]); sys.stdin.read()"

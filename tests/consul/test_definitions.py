@@ -120,7 +120,7 @@ STRICTER = [
     *({"check": HTTP | {"method": each}} for each in ("PATCH", "DELETE")),
     *({"check": HTTP | {"header": {each: ["a"]}}} for each in ("Upgrade", "TE", "Expect")),
 ]
-"""Consul runs these from files, and the manual says that our agent refuses them."""
+"""Consul accepts these definitions from files, and the manual says that our agent refuses them."""
 LENIENT = [
     {"meta": {"a.b": "c"}},
     *({"checks": each} for each in ([{}], [TTL, {}], TTL, {})),
@@ -129,7 +129,10 @@ LENIENT = [
     {"check": TTL | {"id": "a/b c"}},
     {"check": TCP | {"success_before_passing": 500, "failures_before_critical": -1}},
 ]
-"""Our agent may accept these where Consul does not, mostly as it takes the same spellings in files and requests."""
+"""Definitions that our agent may accept although Consul refuses them.
+
+The main reason is that our agent accepts the same spellings in files and in requests.
+"""
 VERBATIM = "verbatim"
 """The value of a field with this name is written into an HCL file as it is."""
 HCL_ONLY = [

@@ -18,7 +18,7 @@ PROGRAMS = int(os.environ.get("PROGRAMS") or 100)
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 20))
 STEPS = 80
 PARTS = (Keys,)
-"""Each has `operations` with their weights, and `finish`."""
+"""The parts of a random program. Each part has `operations` with their weights, and a method `finish`."""
 
 
 def test_programs_have_the_same_results(real, ours):

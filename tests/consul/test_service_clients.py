@@ -55,7 +55,7 @@ def running(log, *command, **options):
 
 
 def fetch(port, path="/"):
-    """Returns the body of a response; empty for any failure."""
+    """Returns the body of a response, or an empty string after any failure."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
         with opener.open(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
@@ -75,7 +75,10 @@ def client(cluster):
 
 
 def follow_changes(cluster, client, shows, log):
-    """Registers `web` with one port after the other while nodes are killed; `shows` tells whether one is seen alone."""
+    """Registers `web` on one port after another while nodes are killed.
+
+    `shows` returns whether the client sees only the given port.
+    """
 
     def progress():
         cluster.wait_ready()
@@ -180,7 +183,7 @@ def test_prometheus(cluster, client, address, tmp_path):
     program = packages.conda("prometheus=2.34.0", name="prometheus") / "prometheus"
     (port,), log = find_free_ports(1), tmp_path / "log"
     found = [{"server": address, "refresh_interval": "1s"}]
-    # It is to find targets, not to connect to them.
+    # Drop all targets, because Prometheus should only discover them, not connect to them.
     job = {"job_name": "a", "consul_sd_configs": found, "relabel_configs": [{"action": "drop"}]}
     (tmp_path / "config").write_text(json.dumps({"scrape_configs": [job]}))
 

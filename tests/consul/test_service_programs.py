@@ -34,7 +34,10 @@ STATUSES = ("passing", "warning", "critical")
 
 IGNORED = {"CreateIndex", "ModifyIndex", "ContentHash", "Definition", "Datacenter"}
 IGNORED |= {"Proxy", "ServiceProxy"}
-"""Indexes are compared by how they change. The others are empty here, or in this version of Consul."""
+"""The fields whose values are not compared.
+
+Indexes are compared by how they change. The other fields are empty, either on our node or in this version of Consul.
+"""
 
 COMPARISONS = (
     '"blue" in {s}Tags',
@@ -61,13 +64,13 @@ INVALID = ("{s}Nothing == 1", "{s}Port == x", "{s}Tags == a", "(", "{s}Port ==",
 
 @pytest.fixture(scope="module")
 def real(tmp_path_factory):
-    # By default, an agent passes a new output of a check on only after minutes.
+    # By default, an agent takes minutes to forward a check's new output to the catalog.
     with real_consul(tmp_path_factory.mktemp("consul"), 'check_update_interval="0s"') as api:
         yield api
 
 
 def comparable(value):
-    """Returns a document without what differs as documented: the order of lists, empty fields, and the servers."""
+    """Returns a document without the documented differences: the order of lists, empty fields, and the servers."""
     if isinstance(value, list):
         items = [comparable(item) for item in value if not is_server(item)]
         return sorted(items, key=lambda item: json.dumps(item, sort_keys=True))
@@ -78,7 +81,7 @@ def comparable(value):
         ignored |= {"ID", "Meta", "NodeMeta", "TaggedAddresses"}
     found = {name: comparable(each) for name, each in value.items() if name not in ignored}
     if "CheckID" in found:
-        # The agent's own endpoints of health leave these out.
+        # The agent's own health endpoints omit these fields.
         found.pop("Type"), found.pop("ServiceTags")
     return {n: each for n, each in found.items() if each not in (None, {}, []) or n in NAMES}
 
@@ -245,7 +248,7 @@ class Program:
     def read_others(self):
         id, node = self.pick(IDS), self.pick([OWN_NODE, *NODES])
         if not self.pair.real.get("agent/services").json:
-            # A caller without services is no node here.
+            # Our server does not list a caller as a node unless the caller has a service.
             self.put("agent/service/register", {"Name": self.names[id], "ID": id})
         match self.chance.randrange(4):
             case 0:
@@ -280,7 +283,7 @@ class Program:
 
         def agrees():
             ours, found = resolved(self.pair.ours, name, kind)
-            # Of instances at the same endpoint with different weights, Consul answers with any one.
+            # If several instances have the same endpoint but different weights, Consul returns any one of them.
             same = found.keys() == wanted.keys() and all(wanted[e] <= found[e] for e in wanted)
             return ours == code and same
 

@@ -83,7 +83,7 @@ def test_the_image_has_only_pinned_packages(image):
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("deploy/*.yaml")), ids=lambda path: path.name)
 def test_no_key_is_given_twice(path) -> None:
-    """kubectl refuses that, while PyYAML takes the last one."""
+    """kubectl refuses duplicate keys in YAML, while PyYAML silently takes the last value."""
     nodes = list(yaml.compose_all(path.read_text()))
     while nodes:
         if isinstance(node := nodes.pop(), yaml.MappingNode):

@@ -29,7 +29,7 @@ def nodes(browser, tmp_path_factory, request):
 
 @pytest.fixture(scope="module")
 def root(nodes):
-    """Users: root, and ann, who may write /shop/ and the service shop, and read the service mail and a lock."""
+    """Adds the users root and ann, who may write /shop/ and the service shop, and read the service mail and a lock."""
     nodes.wait_accounts()
     with connect(nodes.endpoints, user="root", password="top", timeout_s=60) as root:
         for name in ("root", "ann"):
@@ -43,7 +43,7 @@ def root(nodes):
             root.grant_permission("shop", "read", prefix, prefix=True)
         root.enable_auth()
         yield root
-        # The tests compare the states of the nodes, which needs the role root otherwise.
+        # Turn authentication off, because the fixture compares the nodes' states, which would require the role root.
         root.disable_auth()
 
 

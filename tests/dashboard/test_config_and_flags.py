@@ -58,7 +58,7 @@ def test_a_revision_that_is_not_kept_in_full_is_named(page, client):
     old = client.put("/config/billing/default.yaml", "port: 80\n").revision
     last = client.put("/busy", "").revision
     client.put("/config/billing/default.yaml", "port: 81\n")
-    # As after an upgrade, for a revision that was compacted before it.
+    # Simulate a revision that was compacted before an upgrade.
     gap = {"reason": "COMPACTED", "message": "no longer kept"}
     page.route(f"**/billing/diff?from={old}", lambda route: route.fulfill(status=410, json=gap))
     page.goto("/#/config/billing?show=history")
@@ -105,7 +105,7 @@ def test_flag_is_rolled_out_and_switched_off(page, client):
     page.get_by_text("100 % get off").wait_for()
     page.locator(".badge", has_text="switched off").wait_for()
     assert given(client, "new-checkout") == {False}
-    # A rule that is added meanwhile waits for the switch.
+    # A rule that is added while the flag is off takes effect only when the flag is switched on.
     page.get_by_role("button", name="Add a rule").click()
     page.get_by_label("As JSON").fill('{"if": [{"var": "qa"}, "on"]}')
     page.get_by_role("button", name="Review changes").click()
@@ -304,7 +304,7 @@ def test_rule_is_made_in_a_form_and_tried(page, client):
     page.keyboard.press("Enter")
     page.get_by_text("The user meets the condition email ends with").wait_for()
     check_view(page, "flag")
-    # The form follows the JSON, and leaves to it what it can't show.
+    # The form is updated from the JSON. A rule that the form can't show is edited as JSON only.
     page.get_by_role("button", name="Edit the rule").click()
     page.get_by_label("As JSON").fill('{"if": [{">=": [{"var": "age"}, 18]}, "onn"]}')
     page.get_by_role("button", name="Remove the condition").nth(1).wait_for(state="detached")

@@ -468,7 +468,7 @@ def test_a_slow_preview_is_not_shown_as_a_pending_change(page, colleague):
             page.keyboard.press("Enter")
         with page.expect_request("**/check/flag*"):
             button(page, "25 %").click()
-        # The browser runs timers in order, so this one fires after those that would show the notice.
+        # The browser runs timers in order, so this one fires after the timers that would show the notice.
         page.evaluate("new Promise((resolve) => setTimeout(resolve, 1000))")
         assert not page.get_by_text(PENDING).count()
     page.get_by_role("dialog").wait_for()

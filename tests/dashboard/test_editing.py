@@ -223,7 +223,7 @@ const list = (size, make) => Array.from({length: random(size)}, make);
 
 
 def run(page, module, program):
-    """Runs a program in the page, which gets a module as `it`, and returns what it found wrong."""
+    """Runs JavaScript in the page, with a module bound to the name `it`, and returns the problems that it found."""
     page.goto("/")
     path = next(f"/{name}" for name in files() if name.endswith(f"/lib/{module}"))
     return page.evaluate(

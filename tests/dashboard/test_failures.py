@@ -29,7 +29,7 @@ def test_page_continues_when_its_node_was_killed(browser, nodes):
         nodes.restart(1)
         value.get_by_text("green").wait_for()
         banner.get_by_text("doesn't respond").wait_for(state="detached")
-        # It also follows changes again.
+        # The page also follows changes again.
         client.put("/shop/colour", "red")
         value.get_by_text("red").wait_for()
 

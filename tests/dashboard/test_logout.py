@@ -17,7 +17,7 @@ AWAKENINGS = {
     "cached": "dispatchEvent(new PageTransitionEvent('pageshow', {persisted: true}))",
     "saving": "document.querySelector('.review .primary').click()",
 }
-"""What happens first in each kind of tab. All except an open one miss the events of the other tab."""
+"""The first thing that happens in each kind of tab. Only an open tab gets the events of the other tab."""
 
 
 @pytest.fixture(scope="module")

@@ -44,7 +44,7 @@ def test_tree_scrolls_through_all(page, client):
         KEYS,
     )
     page.get_by_role("treeitem", name=f"{KEYS - 1:06}").wait_for()
-    # Only what is in sight is part of the page.
+    # Only the visible rows are in the DOM.
     assert page.get_by_role("treeitem").count() < 100
     limits = {int(parse_qs(urlsplit(url).query)["limit"][0]) for url in asked}
     assert max(limits) <= PAGE
@@ -59,5 +59,5 @@ def test_first_hits_of_a_search_come_soon(page, client):
     page.get_by_label("Search keys and values").fill("value 99")
     began = time.monotonic()
     page.locator(".hits a").first.wait_for()
-    # With some time for a busy machine.
+    # The bound leaves some slack for a busy machine.
     assert time.monotonic() - began < 2

@@ -12,7 +12,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 
 INSECURE = "delete Navigator.prototype.locks; delete Crypto.prototype.randomUUID"
-"""Over plain HTTP, only pages from a loopback address have these."""
+"""A script that removes the browser APIs that pages over plain HTTP have only on a loopback address."""
 OCCUPY = """() => {
   window.occupied = new AbortController();
   const options = { signal: occupied.signal, cache: "no-store" };

@@ -22,7 +22,7 @@ KNOWN = {
     "keys": "port: 80",
     "events": "port: 80",
 }
-"""What views must still show."""
+"""The texts that the views must still show during the outage."""
 FAILURES = re.compile("no majority confirmed|deadline|doesn't respond|Loading|Checking")
 
 
@@ -32,14 +32,15 @@ def root(nodes):
     with connect(nodes.endpoints, user="root", password="top", timeout_s=60) as root:
         root.add_user("root", "top")
         root.grant_role("root", "root")
-        # Not last: a node that restarts alone does not know that its last entry is committed.
+        # This must not be the last write, because a node that restarts alone does not know that its last entry is
+        # committed.
         root.enable_auth()
         root.put("/config/orders/default.yaml", "port: 80")
         root.put("/flags/beta", json.dumps({"variants": {"on": True}, "defaultVariant": "on"}))
         root.put("/services/web/instances/web-1", json.dumps({"address": "10.0.0.7", "port": 80}))
         yield root
         nodes.recover()
-        # The tests compare the states of the nodes, which needs the role root otherwise.
+        # Turn authentication off, because the fixture compares the nodes' states, which would require the role root.
         root.disable_auth()
 
 

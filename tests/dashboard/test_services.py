@@ -23,7 +23,7 @@ def client(nodes):
 
 
 def register(client, *arguments, **fields):
-    """Returns a registration that a busy machine does not end."""
+    """Returns a registration that does not expire even on a busy machine."""
     return client.register(*arguments, ttl=120, disconnect_grace=None, **fields)
 
 
@@ -47,7 +47,7 @@ def test_operator_takes_an_instance_out_of_service(page, client):
         page.get_by_role("dialog").get_by_role("button", name="Remove").click()
         rows(page, "Recently removed").get_by_text("deregistered").wait_for()
         assert not client.instances("web")
-        # Without its session, the program would register again.
+        # The session must survive, because the program would otherwise register again.
         assert client.get_session(session.id).id == session.id
 
 
@@ -67,7 +67,7 @@ def test_a_warning_is_not_green_and_long_texts_hide_no_button(page, client):
         page.get_by_text("2 healthy (1 with a warning)").wait_for()
         rows(page, "Instances").get_by_text("warning", exact=True).wait_for()
         check_view(page, "service")
-        # Also where the table is about to become cards, and about to leave out columns.
+        # Also check the widths at which the table is about to turn into cards, and about to hide columns.
         size = page.viewport_size
         for width in (1052, 1232):
             page.set_viewport_size({"width": width, "height": 800})
@@ -187,7 +187,7 @@ def test_filters_and_pages_of_5000_instances(page, client):
     ):
         page.get_by_role("combobox", name=label).select_option(label=option)
         status.get_by_text(text, exact=True).wait_for()
-    # The filters are part of the address.
+    # The filters are part of the URL.
     page.reload()
     rows(page, "Instances").get_by_text("i4003").wait_for()
     assert page.get_by_role("combobox", name="Tag").input_value() == "canary"

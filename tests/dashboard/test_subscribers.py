@@ -30,7 +30,11 @@ USES = {
 
 @pytest.fixture(scope="module")
 def programs(nodes, root):
-    """A program of root for each service, none of them on the last node; ann's watch, and a lookup of all services."""
+    """Starts the subscribers.
+
+    Root runs a program for each service, none of them on the last node. There is also a watch by ann, and a lookup of
+    all services.
+    """
     with contextlib.ExitStack() as stack:
         for number, (service, used) in enumerate(USES.items()):
             client = connect(nodes.endpoints[number % 2], user="root", password="top", timeout_s=60)
@@ -83,7 +87,7 @@ def test_an_operator_sees_its_service_without_the_names_of_others(page, programs
     rows(page, "Dependencies").filter(has_text="user ann").wait_for()
     assert not page.get_by_text("storefront").count()
     check_view(page, "graph-limited")
-    # She may only discover this one.
+    # Ann has only the right to discover the service mail.
     page.goto("/#/services/mail")
     page.get_by_text("10.0.0.6:80").wait_for()
     assert not page.get_by_text("Who uses this service?").count()

@@ -59,7 +59,7 @@ def root(nodes):
             root.grant_permission("shop", "read", prefix, prefix=True)
         root.enable_auth()
         yield root
-        # The tests compare the states of the nodes, which needs the role root otherwise.
+        # Turn authentication off, because the fixture compares the nodes' states, which would require the role root.
         root.disable_auth()
 
 
@@ -90,7 +90,7 @@ def test_services_are_sorted_filtered_and_live(page, root):
     begins_with(page, "Services", "shop", "payroll")
     page.get_by_role("combobox", name="Tag").select_option("public")
     begins_with(page, "Services", "shop", "api")
-    # Filters and order are part of the address.
+    # Filters and order are part of the URL.
     page.reload()
     page.get_by_text("2 of 5 services").wait_for()
     page.get_by_role("button", name="1 down").click()
@@ -182,7 +182,7 @@ def test_applications_and_flags(page, root):
     assert not page.locator("[data-changes]").count()
     check_view(page, "flags-limited")
     page.goto("/#/config")
-    # Without the reports of programs, nobody can say that they use it.
+    # Without reports from programs, the page can't claim that the configuration is in use.
     rows(page, "Applications").get_by_text("readable", exact=True).wait_for()
     assert rows(page, "Applications").count() == 1
     check_view(page, "applications-limited")

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
 
 @pytest.fixture(scope="module")
 def root(nodes):
-    """Users: ann, who may write /shop/ and read /news/, and root."""
+    """Adds the users root and ann. Ann may write /shop/ and read /news/."""
     nodes.wait_accounts()
     with connect(nodes.endpoints, user="root", password="top", timeout_s=60) as root:
         for name in ("root", "ann"):
@@ -33,7 +33,7 @@ def root(nodes):
             root.put(f"/flags/{flag}", '{"variants": {"on": true}, "defaultVariant": "on"}')
         root.enable_auth()
         yield root
-        # The tests compare the states of the nodes, which needs the role root otherwise.
+        # Turn authentication off, because the fixture compares the nodes' states, which would require the role root.
         root.disable_auth()
 
 

@@ -102,7 +102,7 @@ def test_search_finds_keys_and_values(page, client):
     hits = page.locator(".hits a")
     hits.filter(has_text="/shop/blueprint").click()
     page.get_by_role("heading", name="/shop/blueprint").wait_for()
-    # The search is part of the address.
+    # The search is part of the URL.
     page.reload()
     hits.filter(has_text="/shop/blueprint").wait_for()
 

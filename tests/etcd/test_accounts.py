@@ -143,7 +143,7 @@ class Session:
         if isinstance(answer, dict):
             answer.pop("token", None)
             if method.endswith("/RoleGet") and request.role == "root" and self._remote.newest:
-                # etcd 3.7 shows one permission for all keys; 3.4 and our node show those that were granted.
+                # etcd 3.7 shows one permission for all keys; 3.4 and our node show the permissions that were granted.
                 answer.pop("perm", None)
         return code, answer
 

@@ -208,7 +208,7 @@ def test_aetcd(guarded: tuple[str, str]) -> None:
 
 def test_etcd3_of_python(guarded: tuple[str, str]) -> None:
     program = str(PROGRAMS / "administration_etcd3.py")
-    # Its generated code is too old for protobuf's fast parser.
+    # The library's generated code is too old for protobuf's fast parser.
     compare(guarded, python_with("etcd3"), program, PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python")
 
 

@@ -56,7 +56,7 @@ FILES = (
     ),
     *(("ann", ""), ("ours", "ours"), ("root", "root"), ("root ours", "root")),
 )
-"""The authorities, and the one whose revocation list applies."""
+"""Each case has the trusted CAs, and the CA whose CRL applies."""
 ONLY_ETCD_ADMITS = {
     # The file has only an expired version of an intermediate, and the client sends a valid one.
     ("root old", ""): (
@@ -139,7 +139,7 @@ def call(channel, method, request, wait=False):
 
 
 def user_of(address: str, tools: Tools, chain: str) -> str:
-    """Only root may look up other users."""
+    """Finds out as which user a chain is admitted. This relies on the rule that only root may look up other users."""
     with connect(address, tools, chain) as channel:
         for name in ("root", *USERS):
             try:

@@ -73,7 +73,7 @@ def a_follower(nodes: Nodes) -> str:
 
 def test_etcd3_of_python(nodes: Nodes) -> None:
     command = [python_with("etcd3"), str(PROGRAMS / "program_etcd3.py"), a_follower(nodes)]
-    # Its generated code is too old for protobuf's fast parser.
+    # The library's generated code is too old for protobuf's fast parser.
     expect(run(nodes, command, PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python"))
 
 

@@ -20,7 +20,7 @@ pytestmark = [
 ]
 KV = "etcdserverpb.KV"
 LEASES = {1: 600, (1 << 63) - 1: 9_000_000_000, -(1 << 63) + 1: 3600}
-"""TTLs by id."""
+"""The TTL of each lease, by its id."""
 
 
 def etcdctl(address: str, *arguments: str) -> str:
@@ -128,7 +128,7 @@ def test_changes_are_followed(tmp_path) -> None:
         with following("import-etcd", "--from", theirs, "--to", ours):
             for number in range(50):
                 call(etcd, f"{KV}/Txn", txn((), (put(b"new%d" % number), delete(b"k%d" % number))))
-            # What the source has announced needs no confirmation.
+            # Deletions that the source has reported need no confirmation.
             call(etcd, f"{KV}/DeleteRange", delete(b"k", b"l"))
             wait_until(lambda: content(ours) == content(theirs), 60)
 

@@ -71,7 +71,7 @@ PLAIN = (
     ("PUT", "/v3/kv/put"),
 )
 NEWER_STATUS = {412: 400}
-"""Messages of etcd 3.5 and later that replace a status of 3.4."""
+"""Maps HTTP statuses of etcd 3.4 to the statuses that etcd 3.5 and later return instead."""
 
 
 def post(base: str, path: str, body: str) -> tuple[int, list[object]]:

@@ -77,7 +77,7 @@ def test_its_control_plane_works_while_the_leader_is_killed(
     kubectl("create", "-f", "-", given="\n".join(map(json.dumps, many)))
     listed = kubectl("get", "configmaps", "-n", "team", "-o", "name", "--chunk-size=70").split()
     assert {f"configmap/c{number}" for number in range(300)} < set(listed)
-    # The controllers delete everything in it first.
+    # The controllers delete everything in the namespace first.
     kubectl("delete", "namespace", "team", "--wait")
     assert "team" not in kubectl("get", "namespaces", "-o", "name")
 

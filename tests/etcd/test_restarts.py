@@ -33,7 +33,7 @@ PASSES = 3
 SETTLE_S = 0.5
 WAIT_S = 10.0
 ERRORS_MAX = 3
-"""Of about 30,000 calls. On a busy machine, a hundred fail with a real etcd."""
+"""The errors allowed in about 30,000 calls. On a busy machine, a hundred calls fail with a real etcd."""
 LAST = "the last one"
 
 
@@ -56,7 +56,7 @@ def watching(endpoint: str, output: Path) -> Iterator[None]:
 
 
 async def printed(output: Path) -> Counter[str]:
-    """Returns how often each line was printed, once the last value was, or after a timeout."""
+    """Waits until the last value is printed or a timeout passes, and returns how often each line was printed."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(WAIT_S):
             while LAST not in output.read_text():

@@ -112,7 +112,7 @@ def check_restored(ours: Server, folder: Path) -> dict[str, Any]:
         for revision in range(max(compacted, 1), ours.remote.revision() + 1):
             assert theirs.keys_at(revision) == ours.keys_at(revision), revision
         assert theirs.events(compacted + 1) == ours.events(compacted + 1)
-        # Both continue with the same numbers.
+        # Both servers continue with the same revisions.
         for server in (theirs, ours):
             server.txn(put(b"a", b"later"), delete(b"b", b"c"))
         assert theirs.keys_at(0) == ours.keys_at(0)

@@ -92,7 +92,7 @@ def test_statuses_and_the_end_of_bridges(theirs, ours, shared_cluster, arguments
             with bridging(tmp_path / "second", *arguments) as second:
                 second.wait_for("to eureka: 1 instances")
                 assert second.stop() == 0
-            # It has left the copy to the other bridge. This answer is not cached.
+            # The stopped bridge has left the copy to the other bridge. This answer is not cached.
             theirs.ask("GET", "apps/{}/{}".format(*copy))
             killed.process.kill()
             killed.wait(lambda: not theirs.ports("new") and not ours.ports("old"))

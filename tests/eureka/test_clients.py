@@ -33,7 +33,7 @@ class Program(NamedTuple):
 
     command: list[str]
     stock: Callable[[], int | None]
-    """Returns how many instances of `stock` it knows."""
+    """Returns how many instances of `stock` the program knows."""
 
 
 def printed(log: Path) -> Callable[[], int | None]:
@@ -94,7 +94,7 @@ def test_client_survives_killed_nodes(make, cluster: Cluster, tmp_path: Path) ->
         with running(program.command, log) as process:
             wait_until(lambda: client.instances("orders") and program.stock() == 1, START_S)
             (registered,) = client.range("/services/orders/instances/", prefix=True).kvs
-            # One of them leads, and one is the node that the client uses.
+            # Killing every node in turn hits both the leader and the node that the client uses.
             for node, count in ((1, 3), (2, 2), (3, 4)):
                 cluster.kill(node)
                 set_stock(client, 10 * node, count)

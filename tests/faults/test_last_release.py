@@ -35,7 +35,7 @@ RELEASES = [
     pytest.param(releases.V0_4_0, "0.4.0", 5, id="0.4.0"),
     pytest.param(releases.V0_5_0, "0.5.0", 5, id="last"),
 ]
-"""With the version that each reports, and its format."""
+"""The releases, each with the version that it reports and its data format."""
 
 
 async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int) -> None:
@@ -73,7 +73,7 @@ async def test_an_upgrade_and_the_way_back(
             await client.put("/owned", "", session=session)
             await switch(fleet, 1, None)
             await wait_for_status(fleet, [BUILD, version, version], held)
-            # Each release takes a snapshot of the other.
+            # Each release installs a snapshot that the other release has sent.
             for leader, behind in ((1, 3), (2, 1)):
                 await lead(fleet, leader)
                 await miss_entries(fleet, behind)

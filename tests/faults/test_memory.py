@@ -18,14 +18,17 @@ from tests.faults.churned_cluster import ChurnedCluster, Memory
 pytestmark = [pytest.mark.full, pytest.mark.timeout(2400)]
 
 PHASES_MAX = 16
-"""What is bounded may grow for several phases in a row. Only a run that fails needs all of them."""
+"""Even bounded memory may grow for several phases in a row. Only a failing run goes through all phases."""
 ROUNDS = int(os.environ.get("ROUNDS", "50"))
-"""How often the long form without TLS visits each interface between two censuses."""
+"""How often the long test without TLS uses each interface between two memory measurements."""
 GROWTH_MIB_MAX = 1.0
 REFERENCES_MAX = {
     "coordinator_common.http2.connection.ClosedStreams": Http2Limits().closed_streams_max * 3
 }
-"""These owners may grow up to their bound, as a lower one would break connections. An entry has three references."""
+"""The bounds up to which these owners of references may grow.
+
+Lower bounds would break connections. One entry counts as three references.
+"""
 ALL = ("leader", "follower", "agent")
 
 
@@ -37,7 +40,7 @@ def _plain_imports(pytestconfig, monkeypatch):
 
 
 def least_growth(values: list[float]) -> float:
-    """What is bounded may grow in some phases, but a leak does so in all."""
+    """Returns the smallest growth in any phase. Bounded memory may grow in some phases, but a leak grows in all."""
     return min(after - before for before, after in pairwise(values))
 
 
@@ -49,7 +52,7 @@ def growing(phases: list[dict[str, Memory]], rounds: int) -> Iterator[str]:
             yield f"{role}, MiB: {resident}"
         for owner in last.references:
             counts = [each[role].references[owner] for each in phases]
-            # One reference that is left of each visit to one interface is enough.
+            # The threshold detects a leak of a single reference per use of one interface.
             if least_growth(counts) >= 0.8 * rounds and counts[-1] > REFERENCES_MAX.get(owner, 0):
                 yield f"{role}, references of {owner}: {counts}"
 

@@ -108,7 +108,7 @@ class Tasks:
             f"rm -rf wrong; cp -r setup/n{other} wrong",
         ):
             self.run(f"{mistake}; {install}", code=2)
-        # Only the start shows that this is not an address of the machine.
+        # This address does not belong to the machine, which is noticed only when the node starts.
         self.run(edit.format("s/0.0.0.0:2381/10.0.0.9:2381/"))
         assert self.interrupted(n, "systemd install --force -", "tar -cC wrong .") in (1, 137)
         self.on(n, f"flock /etc/.coordinator-change true; {BOOT}")
@@ -198,7 +198,7 @@ class Tasks:
             self.change(each, "restore -", "cat backup.snapshot")
 
     def recover_the_last_survivor(self, n: int) -> None:
-        # A linearizable read shows that it has all acknowledged writes.
+        # A linearizable read shows that the survivor has all acknowledged writes.
         self.run(
             f"coordctl --context production --endpoints 10.0.0.{n}:2379 get /written/ --prefix"
         )
@@ -221,7 +221,7 @@ class Tasks:
             self.on(n, "systemctl stop coordinator && systemctl start coordinator")
             assert not self.on(n, f"find {DATA} ! -user coordinator")
         assert self.written <= self.operator.keys()
-        # Ann shows that the node serves the others, too, unless they are revoked.
+        # Ann's success shows that the other users are refused only because they are revoked.
         served = f"python -c {shlex.quote(SERVED)} {''.join(map(str, self.nodes))} ann {' '.join(self.revoked)}"
         assert self.run(served).split() == ["ann"] * len(self.nodes)
 
@@ -251,7 +251,7 @@ def test_all_tasks_in_random_order(tmp_path: Path) -> None:
             tasks.replace,
         ]
         chance.shuffle(order)
-        # Both come before the restore; in between, other tasks meet five members.
+        # Growing and shrinking both come before the restore. The tasks between them run on five members.
         first, second = sorted(chance.randint(0, order.index(tasks.restore)) for _ in range(2))
         order[first:second] = [tasks.grow, *order[first:second], tasks.shrink]
         for task in order:

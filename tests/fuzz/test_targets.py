@@ -96,7 +96,7 @@ def test_a_small_snapshot_is_decompressed_in_parts() -> None:
 @pytest.mark.timeout(TIMEOUT_S + 60)
 @by_target
 def test_with_coverage(target: Target, fuzzer: Python) -> None:
-    # Kept after this run: failed inputs must be examined, and the others help the next run.
+    # The folder is kept after this run: failing inputs must be examined, and the other inputs help the next run.
     folder = ROOT / ".fuzz" / target.name
     for old in folder.glob("*") if folder.exists() else ():
         if old.is_file():

@@ -44,7 +44,7 @@ def test_servers_are_added_and_restarted_while_a_caller_runs(kind, cluster, clie
         )
 
     def ask(balancer, key):
-        # The caches' own libraries would hide failures by retrying.
+        # Use a plain socket, because the caches' client libraries would hide failures by retrying.
         with (
             balancer.pick(key) as call,
             socket.create_connection((call.instance.address, call.instance.port), WAIT_S) as link,

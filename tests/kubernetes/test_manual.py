@@ -358,7 +358,7 @@ SCENARIOS = (
     memory_limit_below_the_quota,
     dry_run_at_the_level_restricted,
 )
-"""The longest ones come first."""
+"""The scenarios, with the longest first."""
 
 
 @pytest.fixture(scope="module")

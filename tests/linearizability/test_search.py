@@ -59,7 +59,10 @@ def test_agrees_with_brute_force_about_almost_linearizable_histories(data: st.Da
 @settings(max_examples=share(300))
 @given(any_history())
 def test_an_unknown_start_is_like_some_start(history: list[RegisterOperation]) -> None:
-    """A history is possible from an unknown state if it is from some state; "other" stands for values outside of it."""
+    """A history is linearizable from an unknown state if it is linearizable from some state.
+
+    The state "other" stands for all values that don't occur in the history.
+    """
     some = any(is_linearizable(history, start) for start in (None, "a", "b", "c", "other"))
     found = verdict(history, Anything.ANYTHING)
     assert found is Verdict.LINEARIZABLE or not some

@@ -152,7 +152,7 @@ async def test_n_pipe_full(bench: Bench) -> None:
     await member.settle()
     assert member.leads
     if bench.engine == "stock":
-        # 64 KiB by default, which is enough for as many proposals.
+        # Shrink the pipe. By default it holds 64 KiB, at one byte per proposal.
         fcntl.fcntl(member.state("pipeNotifier")._PipeNotifier__pipeW, fcntl.F_SETPIPE_SZ, 4_096)
     count, raised = 5_000, 0
     for _ in range(count):

@@ -79,7 +79,7 @@ async def test_c_healthy(bench: Bench) -> None:
 @pytest.mark.ci
 @scenario
 async def test_c_truncation(bench: Bench) -> None:
-    """The same after a connection was reset while many messages were in flight."""
+    """No follower truncates acknowledged entries after a connection is reset with many messages in flight."""
     cluster = await Cluster.start(bench, batch_bytes=120)
     leader = await cluster.elect(1)
     cluster.isolate(3)

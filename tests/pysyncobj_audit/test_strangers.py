@@ -96,7 +96,7 @@ async def test_n_old_connection(bench: Bench) -> None:
         old.write(late)
         new.write(server.append(MANY + 1))
         if bench.engine == "hardened":
-            await old.rest()  # It was closed.
+            await old.rest()  # The server has closed the old connection.
         else:
             await server.until(lambda: server.term == MANY + 2)
         await old.close()

@@ -41,7 +41,7 @@ from tests.sick.rows import (
 from tests.sick.troubles import TROUBLES, Trouble
 
 WAIT_S_MAX = 90.0
-"""Far more than anything takes: the simulation and `make bench` check how quick it is."""
+"""A very generous timeout. The speed of recovery is checked by the simulation and by `make bench`."""
 
 BREAK_S = 5.0
 BREAK_TTL_S = 30
@@ -150,7 +150,7 @@ class Client:
         return [name for name, holds in self._holds.items() if holds()]
 
     async def gets_stale_data(self, value: int) -> None:
-        """Checks that the sick node, which is stale, serves those who accept that, and tells them."""
+        """Checks that the stale node serves clients who accept stale data, and marks that data as stale."""
         row = self.row
         if row.asks_for_stale or row.serves_last_state:
             answer = await row.read(self.sick)
@@ -159,7 +159,7 @@ class Client:
             )
 
     async def kept_following(self, value: int) -> None:
-        """Checks that the stream from before delivers a value."""
+        """Checks that the stream that was opened earlier delivers a value."""
 
         async def informed() -> bool:
             assert not self._following.done(), f"{self.row.name}: the stream has ended"
@@ -354,7 +354,7 @@ async def test_nobody_loses_anything_in_a_short_break(tmp_path: Path, role: str)
 
 
 async def watch_locks(clients: list[Client], lost: set[str]) -> None:
-    """Notes the locks that their first holder does not hold, or not alone, if only for a moment."""
+    """Records each lock that its first holder loses or shares with another holder, even for a moment."""
     while True:
         lost |= {c.row.name for c in clients if c.row.lock and c.holders != [c.sick.name]}
         await asyncio.sleep(0.02)
@@ -379,7 +379,7 @@ async def watch_holders(clients: list[Client], doubled: list[str], after_s: floa
 
 
 async def keep_writing(writer: aio.Client) -> None:
-    """A disk shows its trouble only when it is used."""
+    """Writes continuously, because a disk fault shows only when the disk is used."""
     while True:
         with suppress(aio.CoordinatorError):
             await writer.put("/load")

@@ -34,7 +34,10 @@ class MemoryFile:
         self.dirty_from = len(self.content)
 
     def lose_power(self, chance: random.Random) -> None:
-        """Simulates a power failure: a random prefix of the unsynced data survives, possibly damaged."""
+        """Simulates a power failure.
+
+        A random prefix of the unsynced data survives, possibly with a damaged last part.
+        """
         tail = self.content[self.dirty_from :]
         del tail[chance.randint(0, len(tail)) :]
         if tail and chance.random() < 0.5:

@@ -76,7 +76,7 @@ def check_sandbox(guest: Guest) -> None:
 
 
 def make_mistakes(guest: Guest) -> None:
-    """Each leaves the files as they were, and the node running."""
+    """Checks that each mistake leaves the files unchanged and the node running."""
     before, process = guest.run(FILES), guest.run(PROCESS)
     guest.run("cp setup/n1/coordinator.toml good.toml")
 
@@ -89,7 +89,7 @@ def make_mistakes(guest: Guest) -> None:
     assert (guest.run(FILES), guest.run(PROCESS)) == (before, process)
     guest.run("ssh root@10.0.0.3 systemctl start coordinator")
 
-    # Only the start shows that the service may not use this port.
+    # The service may not use this port, which is noticed only when the node starts.
     failing = edited("s/:2381/:22/") + " -"
     assert "earlier files are put back" in guest.run(failing, code=1)
     assert guest.run(FILES) == before
@@ -178,7 +178,10 @@ def test_a_reload_renews_the_certificate_and_ends_no_process(guest):
 
 
 def test_an_upgrade_and_the_way_back(guest):
-    """From the first release, which has no `init` and no TLS; so this node is alone, and serves only its machine."""
+    """Upgrades from the first release.
+
+    That release has no `init` and no TLS, so the cluster is a single node that serves only its own machine.
+    """
     guest.run(f"""
         for n in 2 3; do [ ! -e /run/machines/$n ] || power_cut $n; done
         new_machine 1

@@ -176,10 +176,10 @@ def restarted(code: int) -> bool:
 
 
 def test_a_node_is_restarted_until_its_machine_has_its_address(tmp_path: Path, run: Run) -> None:
-    # Reserved for documentation (RFC 5737), and only bound.
+    # The address is reserved for documentation (RFC 5737). The node only tries to bind it.
     refused = run(*arguments(tmp_path / "d", "--insecure", "--client-address=203.0.113.1:2379"))
     assert "can't listen for clients" in refused.stderr
-    # grpcio does not tell the reason.
+    # grpcio does not report why it can't bind an address.
     assert restarted(refused.returncode) or os.environ.get("COORDINATOR_GRPC_HOST") == "grpcio"
 
 

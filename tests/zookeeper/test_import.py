@@ -54,7 +54,7 @@ def write_snapshot(folder, numbers: dict[str, tuple[int, int, int]]) -> None:
 
 
 def tree(client, path: str = "/") -> dict[str, tuple]:
-    """Returns all that a client sees of the persistent znodes, but zxids."""
+    """Returns all that a client sees of the persistent znodes, except zxids."""
     (data, stat), (acl, _) = client.get(path), client.get_acls(path)
     found = {path: (data, acl, stat._replace(czxid=0, mzxid=0, pzxid=0))} if path != "/" else {}
     for name in set(client.get_children(path)) - {"zookeeper", "alive"}:
@@ -129,7 +129,7 @@ def test_awkward_data_moves_over_and_back(tmp_path, monkeypatch) -> None:
         done = run(*command, "--overwrite", *DIGEST, status=1)
         assert {line.split("'")[1] for line in done.lines("left out")} == set(unfit)
         assert done.lines("znode '/counters/wrapped' differs in version")
-        # The session of the run that was killed does not own it any more.
+        # The session of the run that was killed does not own the ephemeral znode any more.
         assert not ours.exists("/alive") and not ours.exists("/stale")
 
         for path in (*reversed(unfit), "/counters/wrapped"):
@@ -189,7 +189,7 @@ def test_changes_are_followed_while_the_leader_is_killed(tmp_path, monkeypatch) 
         with following("import-zookeeper", "--from", source, "--to", target, *DIGEST):
             ours.sync("/")
             assert exists("/alive").ephemeralOwner
-            # What the source has announced needs no confirmation.
+            # Deletions that the source has reported need no confirmation.
             theirs.delete("/queue", recursive=True)
             wait_until(lambda: not exists("/queue"), 60)
             cluster.kill(cluster.leader())
@@ -237,7 +237,7 @@ def test_only_a_super_user_may_import(tmp_path) -> None:
         assert "role root" in run(*command, "shop", status=1, COORDINATOR_PASSWORD="secret").errors
         done = run(*command, "root", status=1, COORDINATOR_PASSWORD="secret")
         assert "the same cluster" in done.errors
-        # Two endpoints are one cluster also if sessions need a login.
+        # Two endpoints are recognised as one cluster even if sessions need a login.
         both = f"{address},{address.replace('127.0.0.1', 'localhost')}/elsewhere"
         done = run(*command, "root", "--to", both, "--path", "/a", COORDINATOR_PASSWORD="secret")
         assert done.lines("would copy znode '/elsewhere/a'")

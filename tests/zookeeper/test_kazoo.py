@@ -47,7 +47,7 @@ def connected(hosts: str, timeout: float = 40, **options) -> Iterator[KazooClien
     finally:
         client.stop()
         client.close()
-        gc.collect()  # while the warnings about its sockets are ignored
+        gc.collect()  # Collect now, while the warnings about kazoo's sockets are ignored.
 
 
 class Recipes:
@@ -99,7 +99,7 @@ class Recipes:
         with contextlib.suppress(ConnectionLoss):
             queue.put(item)
             self.put.append(item)
-        # NoNodeError: the reply to an earlier attempt was lost.
+        # NoNodeError means that the reply to an earlier attempt was lost.
         with contextlib.suppress(NoNodeError):
             if (taken := client.retry(queue.get, 0)) is not None:
                 self.taken.append(taken)
@@ -148,7 +148,7 @@ def tree_of(children, data, path="/tree") -> dict[str, bytes]:
 def test_recipes(cluster):
     recipes, hosts = Recipes(), addresses(cluster).split(",")
     with contextlib.ExitStack() as stack:
-        # Each begins on another node.
+        # Each client first connects to a different node.
         clients = [
             stack.enter_context(connected(",".join(hosts[i:] + hosts[:i]), randomize_hosts=False))
             for i in range(CLIENTS)

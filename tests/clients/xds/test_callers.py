@@ -70,7 +70,7 @@ def test_a_rolling_deployment_with_draining_fails_no_call(programs, file):
             wait_until(lambda new=new: new in outcomes, WAIT_S)
             server, registration = running.pop(old)
             registration.set_state("draining")
-            # It still serves, and gets no new calls.
+            # The draining server is still running, but gets no new calls.
             wait_until(lambda: set(outcomes[-50:]) == running.keys(), WAIT_S)
             server.stop(0)
             registration.close()
@@ -99,7 +99,7 @@ def test_calls_follow_weights(programs, file):
         programs.add(name, weight=weight)
     caller = programs.caller(file)
     caller.reaches(*weights)
-    # Clients choose at random. With so many calls, 10 % of the smaller share are more than four standard deviations.
+    # Clients choose at random. With 6,000 calls, 10 % of the smaller share are more than four standard deviations.
     counts = caller.calls(6_000)
     assert counts == pytest.approx({"light": 1_500, "heavy": 4_500}, rel=0.1)
 
@@ -158,7 +158,7 @@ def test_instances_that_restart_in_turn_fail_no_call(programs, node, places, lea
     caller = programs.caller(file, CHANNEL_OPTIONS=PATIENT)
     assert caller.call() in places
     with caller.busy() as outcomes:
-        # Only one is left at a time, so each must be reached after its restart.
+        # Only one server is left at a time, so each must be reached after its restart.
         for last in [*places] * 2:
             if last not in servers:
                 start(last)
@@ -209,14 +209,15 @@ def test_a_frozen_instance_is_ejected(programs, file):
 
     wait_until(ejected, WAIT_S, poll_s=0)
     print(f"ejected within {time.monotonic() - began:.1f} s")
-    # Counted in calls, of which a busy machine makes fewer.
+    # The time is measured in failed calls, because a busy machine makes fewer calls.
     assert 0 < sum(each != "a" for each in outcomes) * timeout_s < 3
 
 
 def test_an_empty_service_fails_calls_at_once(programs, file, language):
     caller = programs.caller(file)
     if language == "java":
-        # Its first call loads classes for many seconds, so only the text shows that the node has answered.
+        # Java's first call spends many seconds loading classes, so only the error text shows that the node has
+        # answered.
         assert "no instance that this caller may use" in caller.call()
     # Clients wait 15 s for a resource that is missing.
     assert caller.call(14).startswith(UNAVAILABLE)

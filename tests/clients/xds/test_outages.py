@@ -25,9 +25,9 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 OUTAGE_S = 30
-"""By then, a client whose backoff grows waits for about 20 s."""
+"""After an outage of this length, a client with a growing backoff waits about 20 s between attempts."""
 RESOURCE_TIMEOUT_S = 15
-"""After it, grpc-js gives up a resource that an earlier stream left unanswered."""
+"""After this time, grpc-js gives up on a resource that an earlier stream left unanswered."""
 
 
 @pytest.fixture
@@ -47,7 +47,10 @@ def wait_stale(endpoint: str) -> None:
 
 
 class Tap:
-    """Relays one caller to a node. Each stream has its own connection, as a stale node ends both together."""
+    """A proxy between one caller and a node.
+
+    Each stream has its own connection, because a stale node closes the connection when it ends a stream.
+    """
 
     def __init__(self, stack: ExitStack, endpoint: str) -> None:
         connections = self._connections = []
@@ -67,7 +70,7 @@ class Tap:
         self.file = bootstrap("--server", f"127.0.0.1:{server.server_address[1]}")
 
     def streams(self) -> list[str]:
-        """Returns for each stream the version of the first listeners that it brought; empty: it brought none."""
+        """Returns the version of the first listeners that each stream delivered, or "" if it delivered none."""
         url = LISTENER.encode()
         # The nonce follows the type, and equals the version.
         nonce = re.escape(url) + rb"\*.([\d.]+)"
@@ -116,7 +119,8 @@ def test_callers_start_without_a_majority_and_become_current(language, cluster):
             assert len(versions) <= count + 1, "the open stream or the next one must bring the list"
             assert all(versions), "a stream without a response makes the client's backoff grow"
             if language == "js":
-                # Its backoff grows anyway. From this number, the node knows how long to keep a stream.
+                # The backoff of grpc-js grows regardless. The counter in the version tells the node how long to keep a
+                # stream open.
                 numbers = [int(each.partition(".")[2]) for each in versions]
                 assert numbers == list(range(1, len(versions) + 1))
 
@@ -149,7 +153,7 @@ async def test_callers_leave_a_stale_node(language, trouble, tmp_path):
         for each in callers:
             assert each.reaches("c").keys() <= {"a", "b", "c"}
         print(f"current after {time.monotonic() - began:.1f} s")
-        # Those that fell back go on asking the first node.
+        # The callers that fell back to another node keep retrying the first node.
         ends_at = time.monotonic() + RESOURCE_TIMEOUT_S + 1
         while time.monotonic() < ends_at:
             assert {each.call() for each in callers} == {"c"}

@@ -24,7 +24,10 @@ SETTINGS = {"COORDINATOR_TIMING_TOKEN_TTL_MS": str(1000 * TOKEN_TTL_S)}
 
 
 def connect_redis(scene: Scene) -> redis.Redis:
-    """Returns a client of the leader that has a password even if authentication is off, and repeats no command."""
+    """Returns a Redis client of the leader.
+
+    The client sends a password even if authentication is off, and never retries a command.
+    """
     host, port = scene.cluster.nodes[scene.cluster.wait_ready() - 1].gateways["redis"].split(":")
     options = {"password": PASSWORD, "retry": Retry(NoBackoff(), 0), "socket_timeout": WAIT_S}
     if tls := scene.tls:

@@ -56,7 +56,7 @@ class Pages(Way):
         )
 
     def send(self, numbers: range) -> None:
-        # The larger size makes a revision of many changes come in parts.
+        # With the larger size, a revision with many changes is delivered in several parts.
         value = "x" * self.scene.chance.choice((1, 30_000))
         self.scene.client.txn().then(*(Put(f"/shop/{n:05}", value) for n in numbers)).commit()
 

@@ -82,7 +82,7 @@ def changed(action: str, result: str = "OK", **details: str) -> Event:
     ],
 )
 async def test_a_denial(gated: Gated, method: str, request_: Any, event: Event) -> None:
-    """It names the user, what was missing, and the address, also for calls that must be fast."""
+    """The audit entry names the user, the missing right and the address, even for calls on the fast path."""
     with pytest.raises(grpc.aio.AioRpcError):
         await gated.call("ann", method, request_)
     assert await gated.audited() == [event]
@@ -120,7 +120,7 @@ async def test_denials_on_streams(gated: Gated) -> None:
 
 
 async def test_the_session_of_another_user(gated: Gated) -> None:
-    """Whether a write may use it is decided only when the write is applied."""
+    """Whether a write may use a session is decided only when the write is applied."""
     await gated.apply(SessionOpen(7, 60_000, None, (), "bob"))
     attached = kv_pb2.PutRequest(key=b"/a/1", session=7)
     numbered = kv_pb2.PutRequest(key=b"/a/1", request=common_pb2.RequestId(session=7, sequence=1))

@@ -51,7 +51,7 @@ async def test_it_needs_the_role_and_all_keys_and_gets_another_secret(tmp_path):
     await server.start()
     try:
         await until(lambda: node.state.version > 1, 60)
-        # Larger than one part of the download.
+        # The value is larger than one part of the download.
         value = b"".join(tokens.hash_of_secret(str(number)) for number in range(10_000))
         await node.propose(Write(Put(b"/k", value)), soon(60))
         await change(

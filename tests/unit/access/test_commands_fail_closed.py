@@ -1,4 +1,4 @@
-"""A command that `state/describing.py` can't describe is refused everywhere, even if it subclasses a known command."""
+"""A command type without its own description is refused everywhere, even if its base class has a description."""
 
 from typing import get_args
 from unittest.mock import Mock
@@ -74,7 +74,7 @@ def test_every_command_and_every_subclass_has_a_description():
 
 
 def test_the_descriptions_know_all_operations():
-    # A new kind of operation, or a field with data of clients, needs a look at both modules `describing`.
+    # If you add a kind of operation, or a field with client data, review both modules named `describing`.
     data = {
         kind.__name__: " ".join(
             field.name for field in msgspec.structs.fields(kind) if "bytes" in str(field.type)

@@ -133,7 +133,7 @@ async def test_users_see_their_own_sessions(gated: Gated) -> None:
 
 
 async def test_only_users_who_may_end_a_session_can_keep_it_alive(gated: Gated) -> None:
-    """If a stream breaks, the sessions that it kept alive may end soon: those of others must not."""
+    """A broken stream may end the sessions that it kept alive, so it must not keep other users' sessions alive."""
     await gated.apply(SessionOpen(5, 60_000, 1000, author="bob"))
     for user, allowed in (("ann", False), ("bob", True), ("root", True)):
         for method, request, response in (
@@ -191,7 +191,7 @@ async def test_calls_of_etcds_clients_without_a_user(gated: Gated) -> None:
 
 
 async def test_the_lease_of_others(gated: Gated) -> None:
-    """Neither its keys are listed, nor is it revoked, nor are keys attached that would go with it."""
+    """A user can't list the keys of another user's lease, revoke that lease, or attach keys to it."""
     await gated.apply(SessionOpen(5, 60_000), Write(Put(b"/b/1", b"", 5), author=SYSTEM))
     for method, request in (
         ("Lease/LeaseTimeToLive", lease_pb2.LeaseTimeToLiveRequest(ID=5, keys=True)),

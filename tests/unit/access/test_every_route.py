@@ -40,7 +40,7 @@ from tests.unit.gateways.dns.stage import found
 from tests.zookeeper import messages
 
 OWN_NODE = "ip-192-0-2-2"
-"""Bank has its record. NODE has none, and `db1` has an owner."""
+"""The team bank has written the record of this node. `NODE` has no record, and `db1` has an owner."""
 TTL = {"TTL": "1h", "Status": "passing"}
 ROUNDS = 4
 
@@ -59,7 +59,7 @@ WITHOUT_KEYS = ("Auth", "Cluster", "Maintenance", "Quotas", "Webhooks", "Channel
 
 
 class Cases:
-    """Requests of shop, about its own names and those of bank."""
+    """Requests that the team shop makes, with its own names and with the team bank's names."""
 
     def __init__(self, chance: random.Random, sessions: list[str], url: str) -> None:
         pick = chance.choice
@@ -231,7 +231,7 @@ class Cases:
         )
 
     def consul(self):
-        """By route: what its `*` stands for, with the query, and the body."""
+        """Returns for each route the text that replaces its `*`, including the query string, and the body."""
         check = {"Name": "c", "CheckID": self.check, "TTL": "1h"}
         node = {"Node": self.node, "Address": THERE, "SkipNodeUpdate": self.name == "b"}
         service = {"ID": self.name, "Service": self.service}
@@ -333,7 +333,7 @@ class Cases:
 
 
 async def set_up_bank(teams) -> str:
-    """Returns the id of its session."""
+    """Creates the data of the team bank, and returns the id of its session."""
     machine = {"Node": "db1", "Address": "192.0.2.3", "NodeMeta": {"rack": "1"}}
     await teams.do(
         "agent", "PUT", "/v1/catalog/register", machine | {"Check": {"Name": "up"} | TTL}

@@ -199,7 +199,7 @@ async def store(teams, chance: random.Random, session: int) -> None:
                 data = json.dumps(
                     spoiled(chance, value) if name in (b"a", b"shop") else value
                 ).encode()
-            # The cluster refuses some, such as a document that violates its schema.
+            # The cluster refuses some values, such as a document that violates its schema.
             with contextlib.suppress(RequestError):
                 await teams.put("root", key.replace(b"*", name), data, chance.choice([0, session]))
 
@@ -232,7 +232,7 @@ WHOLE = {
     "/eureka/apps/delta": "BANK",
     "/spring/bank/default": "port",
 }
-"""Lists, and what they must still have."""
+"""The lists that are read, each with the content that it must still have."""
 
 
 async def read_http(teams, consul_routes, session: int) -> None:
@@ -262,10 +262,10 @@ async def read_http(teams, consul_routes, session: int) -> None:
         route for route in consul_routes if route.method == "GET" and "info" not in route.path
     ):
         paths.append("/v1/" + route.path.replace("*", NODE if "node" in route.path else "shop"))
-    paths.remove("/v1/operator/keyring")  # It always fails, as there is no gossip.
+    paths.remove("/v1/operator/keyring")  # This route always fails, as there is no gossip.
     for path in dict.fromkeys(paths):
         reply = await teams.ask("root", "GET", path)
-        # These report the fault of the one thing that they are about with such a status.
+        # The exempted routes return a single item, and use a 5xx status to report that the item is faulty.
         assert reply.status < 500 or path.startswith(("/spring/shop", "/v1/agent/health")), (
             path,
             reply.text,

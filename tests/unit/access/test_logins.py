@@ -26,7 +26,7 @@ HERE, ELSEWHERE = "10.0.0.1", "10.0.0.2"
 
 
 class Desk:
-    """Logins for users whose password is `right`. Checking one takes half a turn."""
+    """Logins for users whose password is `right`. Checking a password takes half a turn."""
 
     def __init__(self, monkeypatch) -> None:
         self.accounts = Accounts()

@@ -150,7 +150,7 @@ async def _read(stream: Any) -> Any:
 def _content(message: Any) -> tuple[list[Seen], int, bool]:
     """Returns the events in a message, their newest revision, and whether the watch has ended.
 
-    Leaves out how they are distributed over messages, as that depends on the time.
+    Ignores how the events are distributed over messages, because that depends on timing.
     """
     if isinstance(message, grpc.aio.AioRpcError):
         return [message.code(), message.details()], 0, True

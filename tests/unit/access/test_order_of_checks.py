@@ -24,7 +24,7 @@ from tests.unit.access.conftest import Gated
 pytestmark = pytest.mark.ci
 
 KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
-"""For these, only the body says which rights are needed."""
+"""For these routes, only the body says which rights are needed."""
 LARGE = b"{" + b" " * ANONYMOUS_SIZE_BYTES_MAX + b"}"
 
 
@@ -145,7 +145,7 @@ async def test_any_service_is_audited_with_the_address_of_its_client(
     (service,) = gated.access.services(build)
     metadata = dict(gated.metadata("root"))
     call = SimpleNamespace(peer="ipv4:10.1.2.3:4", metadata=metadata)
-    # As the default gRPC server does.
+    # Call the method in the same way as the default gRPC server.
     await service.methods[0].call.select(call).begin(call, None)
     assert [event.client for event in await gated.audited()] == ["10.1.2.3"]
     assert not CLIENT.get()

@@ -60,7 +60,7 @@ async def test_a_virtual_address_needs_the_right_to_register_it(teams, field):
     refusal = await teams.ask("shop", "POST", "/eureka/apps/SHOP", body)
     assert refusal.status == 403 and "/services/bank/instances/" in refusal.text
     await teams.put("shop", "/services/shop/instances/s", eureka_definition("shop,Bank"))
-    # An operator who adds to it does not vouch for it.
+    # An operator who adds metadata to the instance does not thereby authorise its virtual address.
     await teams.do("root", "PUT", "/eureka/apps/SHOP/s/metadata?a=b")
     await teams.put("shop", "/services/shop/instances/t", eureka_definition("bank"))
     assert (await behind(teams, "bank"), await behind(teams, "shop")) == ([], ["SHOP"] * 2)

@@ -34,7 +34,7 @@ ETCD_WATCH = etcd_watch.WatchRequest(create_request=KEY)
 
 @pytest.fixture
 async def teams(monkeypatch):
-    # On a busy machine, the member would allow for a pause, or reach the end of its stale wait.
+    # Without these patches, a busy machine would make the member allow for a pause, or reach `STALE_WAIT_S`.
     monkeypatch.setattr("coordinator.node.health.freshness.Freshness._lagged", lambda *_: None)
     monkeypatch.setattr("coordinator.node.health.freshness.STALE_WAIT_S", 600)
     async with sharing(VERSION, "Redis clients", "xDS") as teams:
@@ -42,7 +42,7 @@ async def teams(monkeypatch):
 
 
 def cut_off(teams):
-    """Makes the member stale. Its stale wait has not ended, so it closes no connection by itself."""
+    """Makes the member stale. `STALE_WAIT_S` has not passed, so it closes no connection by itself."""
     teams.zookeeper.bus.make_stale(1, age_s=teams.node.freshness.limit_s)
     assert teams.node.freshness.is_stale()
 
@@ -90,7 +90,7 @@ def etcd_txn(**op):
 
 LOGIN = {"user": "bank", "password": "new"}
 REQUESTS = [
-    # The result at a current member, that at a stale one, and the request.
+    # Each row has the result on a current member, the result on a stale member, and the request.
     (401, 503, http, "GET /api/v1/keys/a", NEW),
     (401, 503, http, "GET /api/v1/keys/a", PASSWORD),
     (403, 503, http, "DELETE /api/v1/keys/a"),

@@ -125,7 +125,7 @@ async def test_every_interface_is_seen_without_a_write():
         stack.callback(blocked.cancel)
         await teams.do("reader", "GET", "/eureka/apps/delta")
         await teams.do("reader", "GET", "/api/v1/services/bank")
-        # Neither the dashboard counts, nor a user who gets no instances.
+        # The dashboard does not count as a subscriber, and neither does a user who gets no instances.
         await teams.do("root", "GET", "/api/v1/services/bank", X_Coordinator_Page="")
         await teams.do("agent", "GET", "/v1/health/service/bank")
         await until(
@@ -155,7 +155,7 @@ async def test_the_own_service_is_known_by_the_connection_or_guessed_by_the_addr
         assert await edges(teams, "root") == [("shop", "", "bank", True)]
         await teams.node.propose(commands.SessionOpen(7, 600_000, None, (), "shop"), soon())
         await register(teams, "shop", THERE, session=7)
-        # To own the state of an instance is not to be that instance.
+        # A session that owns only the state key of an instance is not identified as that instance.
         await teams.grant("shop", "/services/cron/state/")
         await teams.put("shop", "/services/cron/state/1", {"state": "draining"}, 7)
         renewal = session_pb2.SessionKeepAliveRequest(ids=[7])
@@ -181,7 +181,7 @@ async def test_only_operators_see_subscribers_and_only_root_sees_who_others_are(
             ("bank", "", "bank", True),
             ("shop", "", "bank", True),
         ]
-        # Its own programs, and none of bank's.
+        # The team shop sees its own programs, and none of bank's.
         assert await edges(teams, "shop") == [
             ("shop", "", "bank", True),
             ("shop", "", "shop", True),
@@ -258,7 +258,7 @@ async def test_members_that_are_silent_old_or_faulty_are_named(members):
     def tap(origin: int, member: int, payload: bytes) -> bool:
         message = decode_message(payload)
         if member == 2 and isinstance(message, ProgressQuestion) and message.subscribers:
-            # As a member reads it that knows no later field.
+            # Decode the question like an older member, which does not know the newer fields.
             number = msgspec.msgpack.decode(payload, type=OldQuestion).number
             reply = encode_message(Progress(number, 0, subscribers=report))
             members.bus.nodes[0].message_received(2, reply)

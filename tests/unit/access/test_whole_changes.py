@@ -32,9 +32,9 @@ from tests.zookeeper import messages
 
 SEED = int(os.environ.get("SEED") or random.randrange(1 << 32))
 HELD = 4
-"""The last version of the state in which a replacement takes steps."""
+"""The last state version in which a replacement takes several steps."""
 NAMES = ("it-a", "it-b", "it-kept", "it-x", "it-y")
-"""Of services, and of keys in FOLDER. Every policy lets its tokens read `it-kept`."""
+"""The names of services, and of keys in FOLDER. Every policy lets its tokens read `it-kept`."""
 FOLDER = "zk/"
 KEPT = b"/zk/it-kept"
 LISTS = (
@@ -109,7 +109,7 @@ class Operator:
         return body | {"Policies": [{"Name": each} for each in policies]}
 
     def changes(self, count):
-        """Yields paths and bodies. Those in which one policy narrows another get status 501."""
+        """Yields the paths and bodies of requests. A request in which one policy narrows another gets status 501."""
         for wanted in itertools.islice(
             itertools.cycle(["policy", "token", "role", "token"]), count
         ):
@@ -153,7 +153,7 @@ async def listed(teams, secret, path, index=0, port=0):
 
 
 async def resolved(port, name, _index=0):
-    """Like `listed`, through DNS. It asks for only one name that can change, as each takes a query."""
+    """Like `listed`, but through DNS. Each name takes its own query, so only one name that can change is queried."""
     found = set()
     for each in name, "it-kept":
         query = dns.message.make_query(f"{each}.service.consul", "A")
@@ -209,7 +209,10 @@ async def open_streams(teams, secret, stack):
 
 @contextlib.asynccontextmanager
 async def watching_as(teams, policy):
-    """Watches through ZooKeeper, Redis and xDS as a user with a policy. Yields what awaits the news of `touch`."""
+    """Watches through ZooKeeper, Redis and xDS as a user with a policy.
+
+    Yields a function that waits for the changes that `touch` makes.
+    """
     await teams.change(c.AddUser(policy, HASH), c.GrantRole(policy, f"consul-policy:{policy}"))
     zookeeper = await teams.talk(policy)
     watch = messages.read(Op.GET_DATA, b"/it-kept", watch=True)
@@ -294,7 +297,7 @@ async def test_each_answer_is_right_before_or_after_a_change(version, count, tmp
     "count", [pytest.param(12, marks=pytest.mark.ci), pytest.param(80, marks=pytest.mark.full)]
 )
 async def test_a_node_dies_after_each_entry_of_a_change(version, count, monkeypatch):
-    """Each attempt gets one entry that changes the accounts into the log, and the next starts from what it left."""
+    """Each attempt logs only one change of the accounts, and the next attempt starts from the resulting state."""
     async with sharing(version) as teams:
         operator = await Operator(teams, SEED).begin()
         accounts, offer = teams.node.state.accounts, UserNode.offer

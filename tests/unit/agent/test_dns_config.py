@@ -12,7 +12,7 @@ from tests.unit.agent.conftest import Agent
 
 @pytest.fixture(autouse=True)
 async def services(consul):
-    """Of `web`, the last instance has a warning; so has the only one of `db-main`."""
+    """Registers services. The last instance of `web` and the only instance of `db-main` have a warning."""
     for name, number, status in (
         *(("web", number, "passing") for number in (1, 2, 3)),
         ("web", 4, "warning"),

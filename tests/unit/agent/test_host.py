@@ -417,7 +417,7 @@ async def test_only_the_right_to_the_agent_controls_it(consul, agent, monkeypatc
         for path in "reload", "leave", "join/db1", "token/agent_recovery":
             for header in owner, viewer:
                 assert (await agent.put(f"agent/{path}", {"Token": "a"}, **header)).status == 403
-        # Status 400 is for the level, after the check of the right.
+        # Status 400 means that the right was accepted, and only the log level was refused.
         for header, status in (owner, 403), (viewer, 400), (operator, 400):
             assert (await agent.get("agent/monitor?loglevel=no", **header)).status == status
         assert (await agent.put("agent/reload", **operator)).status == 200

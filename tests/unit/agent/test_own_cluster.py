@@ -11,7 +11,7 @@ from tests.support.ports import find_free_ports
 
 @contextlib.asynccontextmanager
 async def serving(ids):
-    """Yields nodes of these clusters, which answer a write with their cluster. 0: the node has no leader."""
+    """Yields nodes that answer a write with their cluster id from `ids`. A node with the id 0 has no leader."""
     ports = find_free_ports(len(ids))
 
     async def answer(request):

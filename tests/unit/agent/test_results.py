@@ -103,7 +103,7 @@ async def test_a_changed_cause_is_written_after_a_pause(agent, consul, api, prob
         await probes.answer("refused", "status 500", "status 404")
         await listed(consul, "critical", "refused")
         for _ in range(22):
-            # In one step, the node would lose the session with which it runs checks.
+            # If the clock advanced in one step, the node would lose the session with which it runs checks.
             freeze(0.5)
             await idle(0.005)
         await probes.answer(None, "status 404")

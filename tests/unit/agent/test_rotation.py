@@ -62,7 +62,7 @@ class Credential:
 
 
 class Fleet:
-    """Agents with one service of each team, and what is true of them."""
+    """Agents that each have one service of each team, and the true health of those services."""
 
     def __init__(self, consul, root, seed: int) -> None:
         self.consul, self.root, self.chance = consul, root, random.Random(seed)
@@ -98,7 +98,7 @@ class Fleet:
         assert reply.status == 200, reply.text
 
     async def revoke(self, host: str, team: str, credential: Credential) -> None:
-        """The token can do nothing more: at a node at once, at the agent after its next heartbeat."""
+        """Revokes a token, and checks that a node refuses it at once, and the agent after its next heartbeat."""
         await credential.revoke()
         entry = {"Node": host, "Address": "127.0.0.7", "Service": {"Service": team or "shop"}}
         for path, body in (

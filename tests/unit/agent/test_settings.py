@@ -162,7 +162,7 @@ async def test_an_old_version_of_tls_is_refused(tmp_path, settings):
 
 @pytest.fixture
 def impatient(monkeypatch):
-    """Requests fail at once in an outage."""
+    """Makes requests fail at once during an outage, without retries."""
     monkeypatch.setattr("coordinator.agent.relay.RETRY_S", 0)
     monkeypatch.setitem(Nodes.ask.__kwdefaults__, "retry_s", 0)
 

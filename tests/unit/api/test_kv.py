@@ -285,7 +285,8 @@ async def test_requests_beyond_a_limit_are_refused(small_api: Api) -> None:
     for _ in range(200):  # more than the protobuf library reads, or writes
         deeper = field(success, field(kv_pb2.RequestOp.TXN_FIELD_NUMBER, deeper))
     code, reason, details = await refused(txn(api, EncodedMessage(deeper)))
-    if protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+    # This version does not say why it can't parse a message.
+    if protobuf.__version__.startswith("6."):
         assert code == (await refused(txn(api, EncodedMessage(b"\xff"))))[0]
     else:
         assert (code, reason, details["limit"]) == (exhausted, "LIMIT_EXCEEDED", "2")

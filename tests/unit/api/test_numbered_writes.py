@@ -53,7 +53,7 @@ async def test_writes_beyond_the_window_take_no_log_entry(api: Api) -> None:
         == exhausted
     )
     assert len(api.bus.log) == entries
-    # Writes pass if they acknowledge others, or if their result is already stored.
+    # Writes are accepted if they acknowledge earlier writes, or if their result is already stored.
     kept = await put(api, number(RESULTS_MAX))
     assert kept.header.revision == RESULTS_MAX + 1
     await put(api, number(RESULTS_MAX + 1, below=2))
@@ -73,7 +73,7 @@ async def test_the_size_of_results_counts_too(api: Api) -> None:
 
 
 async def test_the_log_decides_about_a_session_that_the_member_does_not_know(api: Api) -> None:
-    """The session exists. A member that lags behind must not report that it does not."""
+    """A lagging member must not report an existing session as missing."""
     bus = api.bus
     member = api.node.member.id
     bus.behind.add(member)

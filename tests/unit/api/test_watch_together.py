@@ -91,7 +91,7 @@ async def test_the_seen_revision_is_checked_before_waiting(api: Api) -> None:
         assert message.WhichOneof("response") == "canceled"
         return message.canceled.reason
 
-    # Another cluster, and one that was reset to an earlier state.
+    # The client has seen another cluster, or this cluster before it was reset to an earlier state.
     assert await reason(cluster_id=12345) == cluster
     assert await reason(cluster_id=own, seen_revision=revision + 1) == cluster
     # A member that lags behind does not count as another cluster.
@@ -114,7 +114,8 @@ async def test_the_seen_revision_is_checked_before_waiting(api: Api) -> None:
         grouped=True,
     )
     assert (await client.next()).created.start_revision == revision + 2
-    # Clients of earlier releases start a view again when history is compacted; otherwise they would end it.
+    # Clients of earlier releases restart a view if told that history was compacted. Any other reason would make them
+    # end the view.
     compact = kv_pb2.CompactRequest(revision=revision)
     await api.call("KV/Compact", compact, kv_pb2.CompactResponse)
     await client.create(selector=key("/a"), start_revision=2, cluster_id=12345, grouped=True)

@@ -262,7 +262,7 @@ async def test_repeated_entries_are_counted(tmp_path: Path) -> None:
         (WRONG, 1),
     ]
     assert found[0].time_ms <= found[1].since_ms <= found[1].time_ms
-    log.record(WRONG)  # has no effect after the end
+    log.record(WRONG)  # This has no effect once the log is closed.
 
 
 @pytest.mark.ci
@@ -297,7 +297,7 @@ async def test_a_full_disk_is_logged_once(tmp_path: Path, monkeypatch: pytest.Mo
     real_write = os.write
 
     def write(file: int, content: bytes) -> int:
-        # As on a real disk, a part still fits.
+        # As on a real disk, part of the data still fits.
         if len(content) > 10:
             return real_write(file, content[:10])
         raise OSError(errno.ENOSPC, "No space left on device")

@@ -46,7 +46,7 @@ class Scene:
         await self.remove(service, CRASH)
 
     async def record(self):
-        """Returns the number of records afterwards."""
+        """Writes the pending records of dead services, and returns the number of records afterwards."""
         for step in itertools.count():
             if (txn := self.catalog.dead().next_write()) is None:
                 return len(self.node.state.range(Range(with_prefix(RECORDS))).kvs)

@@ -180,7 +180,7 @@ def test_closed_sessions_are_no_losses() -> None:
     cluster.apply(*(SessionClose(session) for session in sessions[:7]))
     cluster.expire(sessions[7])
     assert cluster.listed() == {"i8", "i9"}
-    # If the guard had counted all ten, one that expired would still be one of ten.
+    # The same holds if the guard has seen all ten instances before most of them closed their sessions.
     cluster = Cluster()
     sessions = cluster.register(*names(0, 10))
     cluster.expire(sessions[0])
@@ -291,7 +291,7 @@ def test_expiries_in_progress_count_as_lost() -> None:
     cluster.carry_out(first, *sessions[:6])
     cluster.carry_out(second, *sessions[6:])
     assert cluster.listed() == {f"{name}*" for name in names(0, 10)}
-    # Alone they are below the limit, but not together.
+    # Each of two expiries is below the limit, but their sum is not.
     cluster = Cluster()
     sessions = cluster.register(*names(0, 10))
     assert cluster.decide(*sessions[:4]) == Inheritance()
@@ -427,7 +427,7 @@ def test_earlier_losses_are_counted_in_steps(monkeypatch, later_s: float) -> Non
     for step, work in enumerate(cluster.judge(*sessions[37:])):
         assert max(len(looks), losses - len(service.losses)) <= min(work, 4)
         if step == 5:
-            # It is kept while the others are counted, and counts once.
+            # This session's instance is kept while the guard is counting the other losses, and must count only once.
             cluster.carry_out(pending, sessions[35])
         looks.clear()
         losses = len(service.losses)

@@ -103,7 +103,7 @@ class Stage:
         await registration.set_state(operator, "pay", "a", "draining", "by hand", soon())
 
     async def log_in(self) -> None:
-        """Makes further calls those of a user who may only use the service."""
+        """Makes later calls run as a user who has rights only to the service."""
         await self.node.propose(UseVersion(2), soon())
         for change in (
             AddUser("root", "hash"),

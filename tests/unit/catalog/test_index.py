@@ -161,8 +161,8 @@ def test_changes_of_a_large_service_are_cheap() -> None:
         assert len(index.service("a")) == count // 2
         return time.process_time() - began
 
-    # Without scanning the objects of other tests, ten times as many changes take about ten times as long. With
-    # quadratic cost, they would take a hundred times as long.
+    # The garbage collector is disabled so that it does not scan the objects of other tests. Then ten times as many
+    # changes take about ten times as long. With quadratic cost, they would take a hundred times as long.
     gc.disable()
     try:
         assert min(fill(10_000) for _ in range(3)) < 40 * min(fill(1_000) for _ in range(3))

@@ -38,7 +38,7 @@ cuts = pytest.mark.parametrize("closed", [True, False], ids=["closed", "silent"]
 
 
 class Fleet:
-    """Programs that keep a session each alive through the last member, and write the keys of their instances."""
+    """Programs that each keep a session alive through the last member, and write the keys of their instances."""
 
     def __init__(self, bus: Bus) -> None:
         self.bus, self.node = bus, bus.nodes[2]
@@ -184,7 +184,8 @@ async def test_draining_instances_are_a_reason_to_keep_the_others(fleet: Fleet) 
 async def test_only_instances_that_served_are_kept(fleet: Fleet, closed: bool) -> None:
     for state in ("passing", "warning", "starting", "critical", "unknown", "maintenance"):
         await fleet.start([state], state)
-    # The results of a check: long before the cut, just before it, and after it. "": nothing is written.
+    # Each row has a check's results long before the connection is cut, just before the cut, and after it. An empty
+    # string means that nothing is written.
     served = {
         "probe-passes": (PROBE, "passing", "", ""),
         "probe-warns": (PROBE, "warning", "", ""),
@@ -204,7 +205,8 @@ async def test_only_instances_that_served_are_kept(fleet: Fleet, closed: bool) -
         "report-failed": (REPORT, "passing", "critical", ""),
         "report-failed-and-cut-off": (REPORT, "passing", "critical", None),
     }
-    if closed:  # Otherwise, the leader can't tell whether these failed before the cut.
+    # Unless the connection is closed, the leader can't tell whether these checks failed before the cut.
+    if closed:
         others["probe-just-failed"] = PROBE, "passing", "critical", ""
         others["report-just-stopped"] = REPORT, "passing", None, ""
     cases = served | others

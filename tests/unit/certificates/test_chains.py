@@ -72,7 +72,7 @@ def _without_pauses(monkeypatch):
 
 
 def pass_days(monkeypatch, days):
-    """OpenSSL keeps the real time."""
+    """Advances Python's clock by some days. OpenSSL still uses the real time."""
     later_s = time.time() + days * DAY_S
     monkeypatch.setattr(time, "time", lambda: later_s)
 
@@ -441,7 +441,7 @@ def test_the_user_is_the_most_specific_common_name(names, user):
 
 @pytest.fixture(params=["clients", "members", "library"])
 def reloads(request, tmp_path):
-    """A function that returns whether a program has taken new files into use. It starts with usable ones."""
+    """A function that returns whether a program has loaded the changed files. The initial files are valid."""
     files = install(tmp_path, [ANN, OURS], POLICY, OTHER)
     if request.param != "library":
         return (Encryption(*files) if request.param == "clients" else PeerTls("n1", *files)).renew
@@ -478,7 +478,7 @@ def test_unusable_files_replace_no_usable_ones(tmp_path, reloads):
     for case, files in UNUSABLE.items():
         install(tmp_path, *files)
         assert not reloads(), case
-    # Leftovers do no harm.
+    # Leftover expired certificates do no harm.
     install(tmp_path, [ANN, OURS, OLD], POLICY, OTHER, Issued("Retired CA", days=EXPIRED))
     assert reloads()
     assert not reloads()
@@ -529,7 +529,7 @@ def test_overlapping_reloads_of_the_library_use_the_newest_files(tmp_path, monke
         return judge(*given)
 
     monkeypatch.setattr(library_tls, "_certificates", interrupted)
-    # As if the last change came just after this check.
+    # Simulate a last change that comes just after this check.
     monkeypatch.setattr(reloading.Reloads, "disturbance", lambda self: "")
     install(tmp_path, [EVE], ROOT)
     current.get()

@@ -48,7 +48,7 @@ def test_a_certificate_that_expires_soon_is_logged_once_a_day(
     assert logged(first_s + 61) == []
     after_s = max(expires_s, first_s + DAY_S) + 120
     assert logged(after_s) == ["a certificate has expired"]
-    # A new one ends the warnings.
+    # A new certificate ends the warnings.
     monkeypatch.undo()
     authority.certify("node", "n1", days=days)
     assert loaded.renew()

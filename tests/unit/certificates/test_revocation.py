@@ -42,7 +42,7 @@ def test_each_authority_revokes_its_own(two, tmp_path):
     both = tmp_path / "both.pem"
     both.write_bytes(one.file.read_bytes() + other.file.read_bytes())
     found = read_revocations(both)
-    # An authority without a list has revoked none.
+    # A CA without a CRL has revoked no certificate.
     assert [found.include(parsed(each)) for each in (ann, bob, other_ann)] == [True, False, False]
     one.revoke(bob)
     found = read_revocations(one.file)

@@ -116,7 +116,7 @@ async def test_a_name_that_was_not_looked_up_is_no_failure(monkeypatch: pytest.M
     monkeypatch.setattr(resolver, "look_up", look_up)
     monkeypatch.setattr(resolver, "LOOKUPS_MAX", 1)
     async with prober() as made:
-        # The name that takes so long is a finding; those that wait for it are not.
+        # The check whose lookup is slow fails. Checks that merely wait behind that lookup do not fail.
         assert await probe(made, 80, kind="tcp", host="slow.example", timeout_ms=20) == (
             "no answer within 0.02 s"
         )

@@ -26,7 +26,7 @@ async def test_the_state_follows_a_target_that_fails_and_recovers() -> None:
         assert instance is not None and instance.checks["tcp"].status == "passing"
         await aim.shut()
         await on.wait_status("i", "critical")
-        # Reset, if the connection was waiting to be accepted.
+        # The error is a reset if the connection was still waiting to be accepted.
         refused, reset = "Connection refused", "Connection reset by peer"
         assert on.note("i") in {f"tcp: 127.0.0.1:{aim.port}: {why}" for why in (refused, reset)}
         await aim.open()
@@ -197,7 +197,7 @@ async def test_no_removal_unless_the_check_is_critical_for_clients() -> None:
         await on.wait_status("i", "passing")
         runner = on.members[0].runner
         scheduled = runner._scheduled["pay", "i"]["tcp"]
-        # It became due a moment ago, and the runner has not processed the change yet.
+        # The removal became due a moment ago, and the runner has not processed the change yet.
         await runner._remove(scheduled)
         await on.bus.settle()
         assert on.status("i") == "passing"

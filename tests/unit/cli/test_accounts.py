@@ -170,7 +170,7 @@ def test_permissions_for_registering() -> None:
         "/services/web/state/",
         "/services/web/checks/",
     ]
-    # A part of them is not enough for a registration.
+    # A subset of the permissions is not enough for a registration.
     assert list(spell(needed_for(purposes.REGISTER, "web")[:1])) == [
         "read-write /services/web/instances/ --prefix"
     ]

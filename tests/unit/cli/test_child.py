@@ -60,7 +60,7 @@ def test_signals_are_passed_on(name: str) -> None:
 
 @pytest.mark.ci
 def test_before_end_runs_before_sigterm_is_passed_on() -> None:
-    """It runs once. A second SIGTERM does not wait for it."""
+    """`before_end` runs once. A second SIGTERM does not wait for it to finish."""
     run = (
         "import signal, sys, threading; from coordctl.processes.child import Child\n"
         "def before(): print('before', flush=True); threading.Event().wait(float(sys.argv[1]))\n"
@@ -87,12 +87,12 @@ def test_before_end_runs_before_sigterm_is_passed_on() -> None:
 SERVER = (
     "trap 'sleep 0.2; echo ended > \"$0\"; exit' TERM; echo ready; while :; do sleep 0.02; done"
 )
-"""Takes a moment to shut down, and then writes a file."""
+"""A server that takes a moment to shut down, and then writes a file."""
 
 
 @contextlib.contextmanager
 def wrapping(script: str, *arguments: object, run: str = RUN) -> Iterator[subprocess.Popen[str]]:
-    """Yields once the script has printed a line. Its output only ends when all its processes have."""
+    """Yields once the script has printed a line. The output ends only when all the script's processes have exited."""
     with subprocess.Popen(
         [sys.executable, "-c", run, "sh", "-c", script, *map(str, arguments)],
         stdin=subprocess.DEVNULL,
@@ -109,7 +109,10 @@ def wrapping(script: str, *arguments: object, run: str = RUN) -> Iterator[subpro
 
 @pytest.mark.ci
 def test_a_server_behind_a_script_is_signalled_and_awaited(tmp_path: Path) -> None:
-    """However long it takes: the limit is only for processes that nobody asked to end."""
+    """The server is awaited however long it takes.
+
+    The time limit applies only to processes that nobody asked to end.
+    """
     run = RUN.replace("[1:]", "[1:], kill_after_s=0")
     slow = SERVER.replace("0.2", "0.8")
     with wrapping('sh -c "$0" "$1"; echo script', slow, tmp_path / "end", run=run) as running:
@@ -170,7 +173,7 @@ linux_only = pytest.mark.skipif(
     sys.platform != "linux", reason="other systems have nothing like it"
 )
 DETACHED = "setsid sh -c 'echo ready; echo $$; exec sleep 60'"
-"""Work in a session of its own, as under `su -c`."""
+"""A command that runs in its own session, as under `su -c`."""
 
 
 def exists(pid: int) -> bool:

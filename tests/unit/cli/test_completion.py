@@ -23,7 +23,7 @@ def patient(monkeypatch, tmp_path):
 
 
 def offered(endpoints, line, end=None):
-    """Returns what bash inserts in place of `end`: by default, of the last word."""
+    """Returns the completions that bash would insert in place of `end`, which defaults to the last word."""
     env = {
         "_COORDCTL_COMPLETE": "bash_complete",
         "_TYPED_LINE": f"coordctl --endpoints {endpoints} {line}",

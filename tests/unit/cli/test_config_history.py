@@ -70,7 +70,7 @@ def documents(client):
 
 @pytest.mark.ci
 def test_history_diff_and_rollback_work_after_compaction(client, config) -> None:
-    # More than fits into one reply.
+    # The documents are too large for one reply.
     good = {f"/config/orders/{profile}.yaml": "a: 1".ljust(900) for profile in "abcd"}
     first = client.txn().then(*(Put(*each) for each in good.items())).commit().revision
     client.delete("/config/orders/a.yaml")

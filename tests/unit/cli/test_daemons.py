@@ -122,7 +122,7 @@ class Run:
         self.process.wait(60)
 
     def let_coordctl_look(self) -> None:
-        """Returns once coordctl knows that its group has got no signal up to a clock tick after this call."""
+        """Waits until coordctl has seen that its process group got no signal up to one clock tick after this call."""
         later_s = clock.now_s() + 2 / os.sysconf("SC_CLK_TCK")
         wait_until(lambda: clock.now_s() > later_s)
         self.process.send_signal(signal.SIGWINCH)
@@ -182,7 +182,7 @@ HANDLES = "trap 'exit 3' TERM INT HUP; all; pause"
 REACTS = "trap ': >go' TERM INT HUP; pause; daemons"
 RAISES_AGAIN = "trap 'daemons; trap - TERM; kill $$' TERM; pause"
 ENDINGS: dict[str, tuple[str, Action, int, bool]] = {
-    # The script, what happens in its pause, the exit code of coordctl, and whether daemons run on.
+    # Each row has the script, the action during its pause, coordctl's exit code, and whether daemons survive.
     "exit 0": (PLAIN, Run.go, 0, True),
     "exit 1": (f"{PLAIN}; exit 1", Run.go, 1, True),
     "head": (f"{PLAIN}; echo more", Run.close_output, 141, True),

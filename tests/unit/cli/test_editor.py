@@ -12,7 +12,8 @@ from coordinator_client import Client
 
 @pytest.fixture(autouse=True)
 def folder(live, tmp_path, monkeypatch):
-    # The node starts first, as its ports need a lock in the real folder.
+    # The node must start before `tempdir` is changed, because its ports are reserved by a lock file in the real
+    # temporary folder.
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.delenv("VISUAL", raising=False)
     return tmp_path

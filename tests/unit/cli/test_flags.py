@@ -119,7 +119,7 @@ def test_stale_flags(coordctl: Coordctl) -> None:
     for name, share in (("constant", "100"), ("evaluated", "50"), ("unused", "50")):
         coordctl.run("put", name)
         coordctl.run("rollout", name, share)
-    # This is later than the flags, whatever the clocks show.
+    # This evaluation time is later than the writes of the flags, whatever the clocks show.
     coordctl.client.put(use.ROOT + "evaluated", use.write_time(1e10))
     assert [row["key"] for row in coordctl.json("list", "--stale", "0")["flags"]] == [
         "constant",
@@ -200,7 +200,7 @@ def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> Non
 def test_a_flag_can_be_disabled_and_switched_off_without_space(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # The members would log to the standard output of the command.
+    # Capture the members' logs, which would otherwise end up in the command's output.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=100_000)) as full:
         monkeypatch.setattr(
             Options, "connect", lambda _: coordinator_client.connect(full.addresses)

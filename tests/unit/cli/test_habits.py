@@ -58,7 +58,7 @@ def answer(program: str, typed: str) -> str:
 
 @pytest.fixture(autouse=True)
 def no_connections(coordctl) -> None:
-    """A command that is accepted by mistake reaches no server."""
+    """Ensures that a command that is accepted by mistake reaches no server."""
 
 
 @pytest.mark.ci

@@ -54,7 +54,7 @@ DAY_S = 86_400
 
 
 class ExaminedCluster:
-    """The members a, b and c, of which a leads, takes backups, and serves the HTTP API."""
+    """The members `a`, `b` and `c`. Member `a` leads, takes backups, and serves the HTTP API."""
 
     def __init__(self, stage: StageThread) -> None:
         self.stage, self.bus = stage, stage.stage.bus
@@ -130,7 +130,7 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
         (addresses, "CONNECT_S"),
     ):
         monkeypatch.setattr(module, name, WAIT_S)
-    # The members would log to the standard output of the command.
+    # Capture the members' logs, which would otherwise end up in the command's output.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=1_000_000), users=True) as stage:
         examined = ExaminedCluster(stage)
         yield examined

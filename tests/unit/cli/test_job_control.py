@@ -27,7 +27,7 @@ ECHO = 'echo "ready $$"; while read line; do echo "got $line"; done'
 IDLE = (
     "import os, signal, time; signal.signal(signal.SIGCONT, lambda *_: os.write(1, b'woken'))\n"
     "print('ready', os.environ['WRAPPER'])\n"
-    # A handler only runs after a sleep if its signal arrives just before that.
+    # Sleep in short steps: if a signal arrives just before a sleep, its handler runs only after the sleep.
     "for _ in range(600): time.sleep(0.1)"
 )
 LATE_SIGNALS = (

@@ -203,7 +203,7 @@ def test_a_value_that_begins_with_a_dash(coordctl):
 
 
 def paged(kvs):
-    """Answers `range` from some keys."""
+    """Returns a fake `range` method that serves these keys."""
 
     def answer(key, *, limit, start_after, revision, **options):
         rest = [kv for kv in kvs if kv.key > start_after]

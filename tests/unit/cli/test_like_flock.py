@@ -109,7 +109,7 @@ def test_ctrl_c_ends_the_caller(terminal: Terminal, wrapper, place) -> None:
 
 @pytest.mark.parametrize("name", ["flock", "lock"])
 def test_a_pipeline_shares_the_terminal(terminal: Terminal, wrappers, name) -> None:
-    """As a command that asks for a password does with a pager."""
+    """The pipeline is like a command that asks for a password and whose output goes to a pager."""
     first = shlex.join([*wrappers[name], "sh", "-c", "read line; echo; exec sleep 60"])
     terminal.type(f"{first} | sh -c 'read line; exec </dev/tty; {ECHO}'\nsecret\none\n")
     terminal.expect("got one")

@@ -106,7 +106,7 @@ def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client
 
 
 def test_a_command_that_was_ended_is_no_success(stage: StageThread, tmp_path, monkeypatch) -> None:
-    """Not even if the answer to a keep-alive still arrives, and the command exits with 0."""
+    """coordctl fails even if a late keep-alive reply still arrives and the command exits with 0."""
     ready, late = tmp_path / "ready", [False]
     monkeypatch.setattr(
         locks, "maybe_held", lambda _: late.pop() if late and ready.exists() else True

@@ -19,7 +19,7 @@ WAIT_S = 60
 
 @pytest.fixture
 def stage():
-    # The members would log to the standard output of the command.
+    # Capture the members' logs, which would otherwise end up in the command's output.
     with capture_logs(), StageThread(users=True) as stage:
 
         async def follow():

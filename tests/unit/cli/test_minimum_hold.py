@@ -22,7 +22,7 @@ JOB = ("lock", "job", "--hold-at-least", "3600")
 
 @pytest.fixture
 def ahead_s(monkeypatch) -> list[float]:
-    """Returns a list whose only item sets how far the clocks of nodes that start later are ahead of this host's."""
+    """Returns a one-item list that sets how far the clocks of nodes started later are ahead of this host's clock."""
     ahead_s = [0.0]
     monkeypatch.setattr(ClusterClock, "now_s", lambda _: time.time() + ahead_s[0])
     return ahead_s

@@ -19,5 +19,5 @@ def test_close(coordctl: Coordctl) -> None:
     coordctl.client.answers["close_session"] = 3
     assert coordctl.run("session", "close", "7").stdout == "closed 7  deleted 3\n"
     assert coordctl.json("session", "close", "7") == {"id": "7", "deleted": 3}
-    # A lease of etcd's clients.
+    # Leases of etcd's clients can have negative ids.
     assert coordctl.run("session", "close", "--", "-5").stdout == "closed -5  deleted 3\n"

@@ -73,7 +73,7 @@ def test_a_watch_continues_where_it_was(stage_thread: StageThread, blocking: Cli
             while len(seen) < len(expected):
                 seen += [event.kv.text for event in watch.next(WAIT_S).events]
             stage_thread.start_front(lost)
-            # The writer detects it with a call that may be repeated.
+            # Let the writer detect the lost node with a read, which is safe to retry.
             writer.get("/w/x")
         with pytest.raises(DeadlineExceeded):
             watch.next(0.05)

@@ -42,7 +42,7 @@ async def test_status_and_members(stage: Stage, client: aio.Client) -> None:
 async def test_sessions_are_listed_read_and_closed(client: aio.Client) -> None:
     async with client.session(5, id=7, metadata={"who": "me"}) as mine, client.session(6) as other:
         await mine.put("/e/a")
-        # The third one numbers the writes of this client.
+        # Leave out the third session, which this client uses for numbered writes.
         records = [r for r in await client.sessions() if "purpose" not in r.metadata]
         assert [record.id for record in records] == [7, other.id]
         assert (records[0].ttl_s, records[0].metadata) == (5.0, {"who": "me"})

@@ -137,7 +137,7 @@ async def test_the_last_evaluation_is_reported(client: aio.Client) -> None:
             for name in ("a", "missing"):
                 flags.get(name, False)
         found = await client.range(use.ROOT, prefix=True)
-        # Programs that start one after the other do not renew it each time.
+        # Programs that start one after the other do not rewrite the time of the last evaluation each time.
         assert [(kv.name, kv.version) for kv in found.kvs] == [(key, 1)]
     time_s = use.read_time(found.kvs[0].value)
     assert time_s is not None and abs(time_s - time.time()) < 60

@@ -57,7 +57,7 @@ async def test_it_follows_all_documents(client: aio.Client) -> None:
         assert config.current == seen[0] == Settings(8080, Pool(7), ["a", "b"])
         assert config.revision == put.revision
         assert config.properties["pool.max-size"] == 7
-        # Neither concerns this program.
+        # Neither document concerns this program.
         await client.put("/config/orders/dev.yaml", "port: x")
         await client.put("/config/other/default.yaml", "port: 2")
         put = await client.put("/config/orders/default.yaml", "port: 3")
@@ -83,7 +83,7 @@ async def test_a_change_that_does_not_fit_is_kept_out(client: aio.Client, into: 
         await client.put(key, "port: [")
         await until(lambda: len(faults) > 1)
         assert "/config/orders/default.yaml: line" in str(faults[1])
-        # Operators see it as long as it lasts.
+        # Operators can see the fault as long as it lasts.
         reports = "/system/config/faults/orders/"
         async with asyncio.timeout(WAIT_S):
             while not (found := (await client.range(reports, prefix=True)).kvs):
@@ -121,7 +121,7 @@ async def test_a_program_reports_its_version(
 ) -> None:
     monkeypatch.setattr("coordinator_client._async.reporter.ROUTINE_DELAY_S", 0)
     reports = "/system/config/programs/orders/"
-    # The rollout of another profile does not concern it.
+    # The rollout of another profile does not concern this program.
     await client.put("/config/orders/prod.yaml+next", '{"document": "", "percent": 100}')
     async with (
         client.watch(reports, prefix=True) as watch,

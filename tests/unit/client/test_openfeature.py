@@ -51,7 +51,7 @@ class Events:
 @pytest.fixture
 def events() -> Iterator[Events]:
     events = Events()
-    # That of the provider which does nothing.
+    # Skip the event of OpenFeature's default no-op provider.
     events.next(ProviderEvent.PROVIDER_READY)
     yield events
     # This also removes the handlers.
@@ -78,7 +78,7 @@ def test_values_and_their_details(blocking: Client, events: Events) -> None:
     assert (wrong.value, wrong.error_code) == ("x", ErrorCode.TYPE_MISMATCH)
     assert client.get_object_details("a", {}).error_code is ErrorCode.TYPE_MISMATCH
     api.shutdown()
-    # The client belongs to the program.
+    # The client belongs to the program, so the provider's shutdown does not close it.
     assert blocking.get("/flags/a") is not None
 
 
@@ -117,7 +117,7 @@ KINDS = {"boolean": True, "string": "bye", "integer": 1, "float": 0.1, "object":
 
 @pytest.mark.ci
 def test_evaluations_are_as_specified(blocking: Client, events: Events) -> None:
-    """The evaluations of `evaluation_v2.feature`, without those of providers that keep results."""
+    """Runs the evaluations of `evaluation_v2.feature`, except the cases for providers that cache results."""
     for name, definition in SPECIFIED.items():
         blocking.put_flag(name, definition)
     api.set_provider_and_wait(FlagProvider(blocking))

@@ -35,7 +35,7 @@ def test_both_variants_have_the_same_names() -> None:
 
 
 def parameters(function: Callable[..., object]) -> list[str]:
-    """A function that the asyncio client awaits is called by the blocking one."""
+    """Returns a function's parameters without `Awaitable`, which only the asyncio client's callbacks return."""
     found = map(str, inspect.signature(function).parameters.values())
     return [re.sub(r"Awaitable\[(\w+)\]", r"\1", each) for each in found]
 
@@ -104,7 +104,7 @@ else:
 
 @pytest.mark.ci
 def test_the_blocking_client_has_no_event_loop() -> None:
-    """It works where no event loop can be created."""
+    """The blocking client works where no event loop can be created."""
     code = (
         "import asyncio, coordinator_client as c\n"
         "del asyncio.new_event_loop, asyncio.run, asyncio.Runner\n"

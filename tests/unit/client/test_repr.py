@@ -56,7 +56,7 @@ def test_blocking_objects_show_their_state(
         blocking.register("pay", "::1", 80, id="a") as mine,
         blocking.discover("pay") as view,
     ):
-        # It has no keep-alive of its own yet, but may share the stream of the instance's session.
+        # The session has no keep-alive of its own yet, but may share the stream of the instance's session.
         assert re.fullmatch(r"<Session 7: alive( at [\d.:]+)?, sure for \d\.\d s>", repr(session))
         assert repr(watch).startswith(f"<Watch of [/a, /b): at {watch.endpoint}, next revision ")
         assert ": registered under session " in repr(mine)

@@ -85,7 +85,7 @@ def test_unused_parts_are_not_imported(program: str, others: set[str]) -> None:
     assert done.returncode == 0, done.stderr
     unused = UNUSED | others
     if program is COMMAND:
-        # It reads the files of contexts and of transactions.
+        # coordctl needs these modules to read the files of contexts and of transactions.
         unused -= {"tempfile", "coordinator_common.configuration"}
     else:
         names = (in_client(name.replace("._sync", "._async")) for name in done.stdout.split())

@@ -50,7 +50,7 @@ MUST_BE_OPENED = {
     ),
     "Session": (lambda client: client.session(), [lambda it: it.id]),
 }
-"""For each class: what makes an object, and the uses whose result would mislead without the warning."""
+"""For each class, a function that creates an object, and the uses that would mislead without the warning."""
 OPENED_BY_READING = {"Subscription", "Watch"}
 
 each_class = pytest.mark.parametrize("name", MUST_BE_OPENED)
@@ -102,7 +102,8 @@ async def test_each_use_warns_once(unconnected, warned, name):
 
 @each_class
 async def test_dropping_it_warns(unconnected, warned, name):
-    gc.disable()  # So the young generation has all of it, and the slow full collection is not needed.
+    # Keep all new objects in the young generation, so that no slow full collection is needed.
+    gc.disable()
     try:
         MUST_BE_OPENED[name][0](unconnected)
         gc.collect(0)

@@ -19,7 +19,8 @@ def test_the_proxy_of_the_environment_is_only_used_on_request(
         monkeypatch.setenv("no_grpc_proxy", "other.invalid")
         server.settimeout(20)
         with open_channel(address, None, options) as channel:
-            # Not `channel_ready_future`, whose thread fails if the channel is closed before it has noticed.
+            # Make a call instead of using `channel_ready_future`, whose thread fails if the channel is closed before it
+            # has noticed.
             call = channel.unary_unary("/any/Call").future(b"", timeout=20)
             with server.accept()[0] as connection:
                 assert connection.recv(3) == (b"CON" if proxied else b"PRI")

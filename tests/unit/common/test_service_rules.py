@@ -49,7 +49,7 @@ def test_unusable_addresses_can_be_read_but_not_registered(
         encode_definition("web", "w-1", {"address": address, "port": 80})
     with pytest.raises(InvalidArgument, match=expected):
         unconnected.set_service_proxies("web", [Instance("web", "p", address, 80)])
-    # An earlier version may have stored it.
+    # An earlier version may have stored such an address.
     value = json.dumps({"address": address, "port": 80}).encode()
     read = Instance.from_json("web", "w-1", KeyValue(b"k", value, 1, 1, 1), InstanceState())
     assert read.address == address

@@ -81,7 +81,7 @@ async def test_a_refusal_takes_less_than_half_of_the_calls_of_an_answer(monkeypa
         await member.put("agent/service/register", {"Name": "web", "Port": 80})
         reader, writer = await asyncio.open_connection("127.0.0.1", member.port)
         with contextlib.closing(writer):
-            # The least of several, as timers and caches add calls to some.
+            # Take the minimum of several requests, because timers and caches add function calls to some of them.
             answer = min([await calls_until(b"200") for _ in range(5)])
             scheduler = current_scheduler()
             monkeypatch.setattr(scheduler, "retry_after_ms", lambda *_, **__: 1_000)

@@ -28,11 +28,14 @@ ADDRESS = "192.0.2.7"
 METADATA = {"team": "a b", "zone": "eu-1", "version": "1.2"}
 SPRING = METADATA | {"weight": "7"}
 PORTS = {"plain": (80, 0), "secure": (0, 443), "both": (80, 443)}
-"""Those for HTTP and HTTPS."""
+"""The HTTP port and the HTTPS port of each kind of instance."""
 
 
 class Node:
-    """A member with all gateways that have instances. Each `by_` registers one, and each `in_` reads it."""
+    """A member with all gateways that have instances.
+
+    The `by_*` methods register an instance, and the `in_*` methods read it.
+    """
 
     def __init__(self, bus: Bus, client: aiohttp.ClientSession) -> None:
         self.consul, self.dns, zookeeper = find_free_ports(3)

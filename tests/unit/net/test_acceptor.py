@@ -205,7 +205,7 @@ async def test_the_queue_is_short_while_clients_give_up_despite_refusals(monkeyp
     async with serving() as (front, _, port):
         (one,), lengths = front._acceptors, []
         monkeypatch.setattr(socket.socket, "listen", lambda _, length: lengths.append(length))
-        # Only the first wave has to stand for a second.
+        # Only the first wave of connections has to wait in the queue for a second.
         for wait_s in (acceptor.STANDING_S, acceptor.WAIT_S_MAX):
             for _ in range(80):
                 socket.create_connection(("127.0.0.1", port)).close()

@@ -176,12 +176,12 @@ async def test_changed_authorities_apply_to_new_connections(
 
 @pytest.mark.ci
 async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
-    """Its open connections are closed, too."""
+    """Open connections that use the certificate are closed, too."""
     authority = Authority(tmp_path)
     stolen, other = authority.issue("stolen"), authority.issue("other")
     encryption = Encryption(*authority.issue("localhost"), authority.file)
     kept = []
-    # The connections are silent, which must not be why they are closed.
+    # Raise the greeting timeout, so that the connections are not closed merely for being silent.
     patient = Timing(client_greeting_ms=100_000)
     async with serving(timing=patient, encryption=encryption) as (_, _, port):
         for shown in (stolen, other):
@@ -215,7 +215,7 @@ async def test_unusable_new_files_leave_the_old_certificate_in_use(authority: Au
         with structlog.testing.capture_logs() as lines:
             assert not encryption.renew()
             assert not encryption.renew()
-        # It is logged once, not at each check.
+        # The problem is logged once, not at each check.
         assert [line["log_level"] for line in lines] == ["warning"]
         assert "localhost.key is not that of the certificate" in lines[0]["error"]
         assert await serial_of(port, authority) == first

@@ -182,7 +182,10 @@ def test_a_damaged_record_ends_the_connection(talk):
 
 @pytest.fixture
 def steps(monkeypatch, work_clock):
-    """Has an item for each step of the server's handshakes. Each step takes the budget of a turn."""
+    """A list that gets an item for each step of the server's handshakes.
+
+    Each step uses up the time budget of an event loop iteration.
+    """
     done, compute = [], TlsTransport._continue_handshake
 
     def step(self, data):

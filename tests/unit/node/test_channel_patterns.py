@@ -41,7 +41,7 @@ def test_the_rules_of_redis(pattern: bytes, fits: list[bytes], differs: list[byt
 
 
 def matches(pattern: bytes, name: bytes) -> bool:
-    """Tries everything; for patterns without sets."""
+    """Matches by brute force. Supports only patterns without character sets."""
     if not pattern:
         return not name
     if pattern[:1] == b"*":

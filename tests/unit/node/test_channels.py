@@ -95,7 +95,7 @@ async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
         def tap(origin: int, member: int, payload: bytes) -> bool:
             message = decode_message(payload)
             if isinstance(message, Published) and member == 2:
-                # As such a member reads them.
+                # Decode the messages as a member without shard channels does.
                 for run in message.runs:
                     sent.append(msgspec.msgpack.decode(run, type=tuple[bytes, list[bytes]]))
             if isinstance(message, Progress) and origin == 2:
@@ -106,7 +106,7 @@ async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
 
         bus.tap = tap
         for node in (bus.nodes[0], bus.nodes[2]):
-            node.peer_changed(2, False)  # It forgets the version that it has heard at the start.
+            node.peer_changed(2, False)  # The node forgets which version member 2 has reported.
         Client(bus.nodes[1], b"news")
         Client(bus.nodes[2]).subscriber.subscribe(b"news", sharded=True)
         # The first time, the versions are not known yet.
@@ -135,16 +135,14 @@ async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:
             return True
 
         bus.tap = tap
-        bus.nodes[0].peer_changed(
-            2, False
-        )  # It forgets the version that it has heard at the start.
+        bus.nodes[0].peer_changed(2, False)  # The node forgets which version member 2 has reported.
         client = Client(bus.nodes[2], b"news")
         assert await publish(bus.nodes[0], b"news", b"1") == [1]
         assert await publish(bus.nodes[0], b"news", b"2") == [1]
         assert len(client.received) == 2
         assert not {Published, ChannelQuestion} & set(sent)
         assert set(await bus.nodes[0].channels(ChannelQuestion(), 1)) == {1, 3}
-        # After its upgrade, it connects again.
+        # After its upgrade, the member connects again.
         bus.tap = lambda *_: True
         bus.nodes[0].peer_changed(2, False)
         bus.reconnect(1, 2)

@@ -99,7 +99,7 @@ async def test_explanations_that_are_too_large_are_left_out() -> None:
     async with Bus(limits=Limits(proposals_size_bytes_max=2_048)) as bus:
         for id in range(1, 101):
             await bus.nodes[0].propose(SessionOpen(id, 2_000), soon())
-        bus.elect(1)  # So all are due at the same moment.
+        bus.elect(1)  # The election makes all sessions expire at the same moment.
         await until(lambda: not bus.nodes[1].state.session_count, 3)
 
 

@@ -164,7 +164,10 @@ async def test_the_logs_of_all_members_name_the_member_and_the_cause_once(bus: B
 
 
 def run(*turns: tuple[float, float]) -> Starvation:
-    """Returns the measure after turns of a timer of 50 ms, each with a wait for a processor and work on it."""
+    """Returns the measured starvation after ticks of a 50 ms timer.
+
+    Each tick is given as its time waiting for the CPU and its time using the CPU.
+    """
     now = used_s = 0.0
     starvation = Starvation(lambda: used_s)
     for wait_s, work_s in turns:

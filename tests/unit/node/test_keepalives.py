@@ -113,7 +113,7 @@ async def test_a_reply_that_arrives_in_a_later_term_is_discarded(bus: Bus) -> No
     held = hold_requests(bus)
     answer = asyncio.create_task(bus.nodes[2].keep_alive([7], soon(0.5)))
     await bus.settle()
-    bus.term += 1  # The engine reports that only in its next pass.
+    bus.term += 1  # The engine reports the new term only in its next pass.
     bus.nodes[2].message_received(1, encode_message(KeepAliveReply(held[0].number, (Renewal(1),))))
     with pytest.raises(RequestError):
         await answer

@@ -48,7 +48,7 @@ OFF = put(state="DISABLED")
 
 @pytest.fixture(params=["quota", "disks", "alarm"])
 async def bus(request: pytest.FixtureRequest) -> AsyncIterator[Bus]:
-    """Has a flag, another key with the same value, and no space."""
+    """A cluster that is out of space, with a flag and an ordinary key that has the same value."""
     async with Bus("abc", Limits(state_size_bytes_max=100_000)) as bus:
         assert await accepted(bus, put()) and await accepted(bus, put(b"/other"))
         if request.param == "quota":

@@ -158,7 +158,8 @@ async def test_no_grace_ends_while_many_clients_wait_that_were_late_to_return(bu
     numbers = {session: await tied(bus, session) for session in range(1, 221)}
     for session, number in numbers.items():
         bus.nodes[1].connection_lost({session: number})
-    await asyncio.sleep(0.5)  # Twice the grace, and half of the time for their return.
+    # Wait twice the grace period, which is half of the time that the clients have to return.
+    await asyncio.sleep(0.5)
     bus.nodes[2].load.backlog = lambda: 1_000
     await asyncio.sleep(2)
     bus.nodes[2].load.backlog = lambda: 0

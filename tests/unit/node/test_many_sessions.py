@@ -42,7 +42,10 @@ pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 IDS = list(range(1, 201))
 TURN = 4
 LOOKS_MAX = 20 * TURN
-"""In one turn. Handling a session takes several, and a turn has time for each kind of job."""
+"""The most session lookups allowed in one event loop iteration.
+
+Handling a session takes several lookups, and an iteration has time for each kind of job.
+"""
 TTL_S, GRACE_S = 2.0, 0.25
 
 
@@ -171,7 +174,7 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
     def tap(origin: int, member: int, payload: bytes) -> bool:
         message = decode_message(payload)
         if isinstance(message, ProgressQuestion) and message.overloads and not answers:
-            # Others are before it, for more turns than ending all sessions takes.
+            # Queue other work ahead of the keep-alive, for more loop iterations than ending all sessions takes.
             expirer.renewer._renewals.add(iter([100 * TURN] * 10 * len(IDS)))
             renew = expirer.renewer.keep_alive(IDS, [0] * len(IDS), 1.0)
             answers.append(asyncio.create_task(renew))

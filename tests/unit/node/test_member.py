@@ -105,7 +105,7 @@ async def test_the_leader_compacts_long_history() -> None:
 
 
 async def test_a_member_far_behind_installs_a_snapshot_and_continues(bus: Bus) -> None:
-    """Proposals waiting here that the snapshot skipped have an unknown outcome; everything else continues."""
+    """The member's pending proposals that the snapshot skipped have an unknown outcome. Everything else continues."""
     behind = bus.members[2]
     bus.behind = {3}
     waiting = asyncio.create_task(bus.nodes[2].read(local=True, min_revision=3, deadline=soon()))

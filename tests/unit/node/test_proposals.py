@@ -173,8 +173,9 @@ async def test_a_write_that_may_be_in_the_log_is_not_sent_to_the_next_leader(
     bus.held = True
     task = asyncio.create_task(bus.nodes[2].propose(put("/k"), soon()))
     await bus.settle()
-    bus.reconnect(3, 1)  # it would be sent again to the old leader, which has it,
-    bus.elect(leader)  # but in the same turn there is a new leader, which may have it in its log
+    bus.reconnect(3, 1)  # The write would be sent again to the old leader, which already has it.
+    # But a new leader, whose log may have the write, is elected in the same loop iteration.
+    bus.elect(leader)
     await bus.settle()
     bus.held = False
     bus.commit()
@@ -189,9 +190,9 @@ async def test_a_refusal_does_not_mean_that_an_earlier_attempt_failed(bus: Bus) 
     task = asyncio.create_task(bus.nodes[2].propose(put("/k"), soon()))
     await bus.settle()
     bus.members[2].belief = (bus.term, 1)
-    bus.elect(2)  # which has the write in its log
+    bus.elect(2)  # The new leader has the write in its log.
     bus.reconnect(3, 1)
-    await bus.settle()  # sent again to the old leader, which refuses it
+    await bus.settle()  # The write is sent again to the old leader, which refuses it.
     bus.members[2].belief = None
     bus.nodes[2].leadership_changed(bus.members[2].status)
     bus.held = False
@@ -301,7 +302,8 @@ async def test_an_overloaded_leader_refuses_proposals() -> None:
         node = bus.nodes[1]
         tasks = [asyncio.create_task(node.propose(put("/1", "x" * 1_900), soon()))]
         await bus.settle()
-        node._proposals._pending_size_bytes = 0  # as if it had come from another member
+        # Pretend that the pending proposal came from another member.
+        node._proposals._pending_size_bytes = 0
         tasks.append(asyncio.create_task(node.propose(put("/2", "x" * 1_900), soon())))
         await bus.settle()
         node._proposals._pending_size_bytes = 0

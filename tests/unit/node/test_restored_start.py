@@ -14,7 +14,7 @@ async def test_the_first_leader_raises_the_revision_and_ends_earlier_watches():
         await bus.nodes[0].propose(Write(Put(b"a", b"")), soon())
         await bus.restore(elect=False)
         stream, began_us = bus.nodes[1].open_watch_stream(), time.time_ns() // 1000
-        # Its client saw this revision in the cluster of an earlier restore.
+        # The watch's client saw this revision in the cluster of an earlier restore.
         stream.create(1, Filter(Selector(b"a")), first_revision(0, began_us - 10**6))
         assert stream.take() is None
         bus.elect(1)

@@ -169,7 +169,7 @@ async def test_a_cancelled_round_is_followed_by_a_pause_too(
         while state.tidy(10_000):
             pass
         scrubbing.start()
-    # The second one had twice the speed for 5 s, so on average, both cost as much as one at normal speed.
+    # The second round had twice the speed for 5 s, so on average, both cost as much as one at normal speed.
     assert clock.pauses == [0.5, 5.0]
 
 

@@ -80,7 +80,7 @@ async def test_a_deposed_leader_ends_no_session(bus: Bus) -> None:
     # The leader proposes the expiry, which is not committed yet.
     await asyncio.sleep(TTL_MS / 1000 + 0.1)
     assert bus.nodes[0].state.session(7) is not None
-    bus.elect(2)  # it has that entry in its log, before the one that opens its term
+    bus.elect(2)  # The new leader has the expiry in its log, before the first entry of its term.
     bus.held = False
     bus.commit()
     await bus.settle()
@@ -209,7 +209,7 @@ async def test_a_leader_that_lost_its_term_meanwhile_confirms_nothing(bus: Bus, 
     expirer = bus.nodes[0]._sessions._expirer
     if when == "waiting":
         bus.held = True
-        await asyncio.sleep(0.8)  # its expiry is in progress
+        await asyncio.sleep(0.8)  # The session's expiry is now in progress.
         answer = asyncio.create_task(expirer.renewer.keep_alive([7], [0], 5.0))
         await bus.settle()
         bus.lose()

@@ -61,7 +61,8 @@ def load_snapshot(bus: Bus, node: int) -> None:
 
 async def test_the_next_leader_deducts_the_silence(bus: Bus) -> None:
     assert await left_s(bus, 3) == SHORTENED
-    await asyncio.sleep(0.06)  # Its first regular check passes the silence on.
+    # The new leader's first regular check passes the session's silence on.
+    await asyncio.sleep(0.06)
     assert await left_s(bus, 1) == SHORTENED
 
 

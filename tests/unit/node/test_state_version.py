@@ -36,7 +36,7 @@ async def test_the_version_is_raised_automatically() -> None:
         kv = bus.nodes[1].state.get(b"a")
         assert kv is not None and kv.stamp is not None and kv.stamp.author == "ann"
         assert kv.stamp.time_ms > 1_700_000_000_000
-        # Members that do not know the version must not have the entry that raised it, nor any later one.
+        # Members that do not know the version must not receive the entry that raised it, nor any later one.
         raised = next(i for i, (_, entry) in enumerate(bus.log) if b"uv" in entry)
         assert set(bus.versions[:raised]) == {1}
         assert bus.versions[raised] == VERSION and set(bus.versions[raised + 1 :]) == {VERSION}
@@ -54,7 +54,7 @@ async def test_the_version_is_not_raised_while_a_member_is_old(
         def answer(member: int, question: messages.ProgressQuestion) -> None:
             nonlocal heard
             heard += 1
-            # As an old member replies, without the field.
+            # Reply like an old member, without the version field.
             old._consensus.send(member, messages.encode_message(Progress(question.number, 1)))
 
         old._receivers[messages.ProgressQuestion] = answer

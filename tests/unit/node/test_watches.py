@@ -107,7 +107,7 @@ async def test_a_watch_from_the_first_revision_of_an_empty_store_waits() -> None
     world = World()
     stream = world.stream()
     watcher = stream.create(1, Filter(ALL), 1)
-    # It searches the empty history once. Then it is idle until something changes.
+    # The watch searches the empty history once. Then it is idle until something changes.
     while stream.take() is not None:
         assert not watcher.synced or watcher.idle
     world.put("/a")

@@ -206,7 +206,7 @@ async def test_errors_reveal_nothing_that_the_author_may_not_read(
         return caught.value
 
     await write(bus, Put(KEY, b"port: 20"))
-    # That a schema is accepted would say as much about the document as that it is refused.
+    # Accepting a schema would reveal as much about the document as refusing it.
     for limit in (10, 30):
         assert (await error(Put(SCHEMA, port_below(limit)), SCHEMA)).reason == "PERMISSION_DENIED"
     assert "port: " in (await error(Put(SCHEMA, port_below(10)), KEY)).message

@@ -49,13 +49,13 @@ from tests.unit.server.toy import TOY, ToySettings
 
 
 class Line:
-    """A connection to the toy."""
+    """A connection to the toy gateway."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
 
     async def read(self) -> str:
-        """Returns the next line; empty: the connection has ended."""
+        """Returns the next line, or an empty string if the connection has ended."""
         with contextlib.suppress(OSError):
             async with asyncio.timeout(20) as limited:
                 return (await self.reader.readline()).decode().strip()
@@ -68,7 +68,7 @@ class Line:
 
 
 class Toy:
-    """A node with the toy, set up as by `coordinator serve`."""
+    """A node with the toy gateway, set up as by `coordinator serve`."""
 
     def __init__(self, folder: Path, variables: dict[str, str], flags: dict[str, Any]) -> None:
         names = ("client", "peer", "http", "toy", "toy_web")

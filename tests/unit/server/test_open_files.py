@@ -20,7 +20,7 @@ UNLIMITED = resource.RLIM_INFINITY
 
 
 class System:
-    """What a system allows."""
+    """Simulates the operating system's limits on open files."""
 
     def __init__(self, soft: int, hard: int, refuses: bool = False) -> None:
         self.limits = (soft, hard)

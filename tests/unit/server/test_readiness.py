@@ -24,7 +24,7 @@ from tests.unit.server.test_server import config, free_port, make, put
 
 @pytest.fixture
 def notices(monkeypatch) -> list[bytes]:
-    """What systemd is told. Nodes don't wait before they answer probes."""
+    """Collects the notifications for systemd, and makes nodes answer probes without waiting."""
     found = []
     monkeypatch.setattr(readiness, "notify", found.append)
     monkeypatch.setattr(server_module, "ELECTIONS_AWAITED", 0)

@@ -62,7 +62,7 @@ class Stage:
         host.udp("last_address", Echo, refusal=lambda packet: b"no")
 
     async def get(self, query: str = "") -> tuple[int, bool]:
-        """Returns the status, and whether the response is marked."""
+        """Returns the status, and whether the response is marked as stale."""
         async with self.web.get(f"http://127.0.0.1:{self.hosted.port}/?{query}") as response:
             assert (response.headers.get("Connection") == "close") == (response.status == 503)
             return response.status, "X-Coordinator-Stale" in response.headers

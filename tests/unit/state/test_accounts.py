@@ -279,12 +279,12 @@ def test_a_session_without_keys_can_be_used_by_its_author() -> None:
     assert isinstance(cluster.run(Write(DeleteRange(Selector(b"a")), author="ann")), DeleteResult)
     assert code(cluster.run(hijack)) is Code.PERMISSION_DENIED
     assert code(cluster.run(SessionClose(1, author="ann"))) is None
-    # Opened before authentication was enabled.
+    # This session was opened before authentication was enabled.
     assert code(cluster.run(SessionClose(2, author="bob"))) is None
 
 
 def test_only_the_author_of_a_session_can_number_writes_in_it() -> None:
-    """Others would get stored results, and could use up numbers, so that writes would be lost."""
+    """Otherwise, other users would get stored results, and could use up numbers, so that writes would be lost."""
     cluster = Cluster()
     cluster.run(SessionOpen(1, 1000, author="ann"))
     read = Write(Txn((), (Put(b"a", b""), Range(Selector(b"a")))), RequestId(1, 1), "ann")
@@ -383,7 +383,7 @@ def many_accounts() -> Accounts:
 
 @pytest.mark.ci
 def test_a_check_costs_the_same_among_thousands_of_users() -> None:
-    """Counted instead of timed."""
+    """The cost is counted instead of timed."""
     tracemalloc.start()
     accounts = many_accounts()
     size_bytes = tracemalloc.get_traced_memory()[0]

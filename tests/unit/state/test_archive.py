@@ -221,7 +221,7 @@ def random_command(chance, revision):
 @examples(40)
 @given(seeds)
 def test_every_answer_is_that_of_complete_history(seed):
-    """Also: captures, restores and freed memory have no effect, and without trimming nothing is refused."""
+    """Also checks that captures, restores and freed memory have no effect, and without trimming nothing is refused."""
     chance = random.Random(seed)
     trims = chance.random() < 0.7
     machine, twin, whole = StateMachine(), StateMachine(), StateMachine()

@@ -180,7 +180,7 @@ def check_restart_and_tidying(seed: int, length: int, cut: int) -> None:
 @examples(120)
 @given(seeds, lengths, seeds)
 def test_equal_states_have_equal_digests(seed: int, length: int, other_seed: int) -> None:
-    """Random runs often reach the same state, within one run and in several. Its snapshot identifies it."""
+    """Random runs often reach the same state, within one run and across runs. A snapshot identifies each state."""
     streams: dict[str, bytes] = {}
     digests: dict[bytes, str] = {}
     for each in (seed, seed, other_seed):

@@ -31,7 +31,10 @@ def load(slices: list[bytes]) -> StateMachine:
 
 
 def kept_of(machine: StateMachine) -> list[tuple[KeyValue, int]]:
-    """Returns the keys, each with the TTL of its session in place of that. Consul's records move with sessions."""
+    """Returns the keys, each with its session's TTL instead of the session's id.
+
+    Consul's records move with their sessions.
+    """
     found = machine.range(Range(Selector(b"", b"")))
     assert not isinstance(found, Failure)
     ttls = {session.id: session.ttl_ms for session in machine.sessions()} | {0: 0}

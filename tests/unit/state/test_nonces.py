@@ -50,7 +50,7 @@ def test_the_nonce_counts_in_the_digest():
 
 
 def test_before_the_switch_a_nonce_changes_nothing():
-    """Members of the release before ignore it, and must have the same state."""
+    """Members of the previous release ignore the nonce, and must reach the same state."""
     new, old = with_session(NONCES_VERSION - 1), with_session(NONCES_VERSION - 1)
     for nonce in 1, 2:
         assert run(new, append(nonce)) == run(old, append(0))

@@ -16,7 +16,7 @@ from tests.unit.state.workload import bundle
 
 NOW_US = 1_800_000_000_000_000
 NOW = 6 * 10**12
-"""The revision for that time."""
+"""The revision that corresponds to the time `NOW_US`."""
 LONG = 10**14
 PUT = Write(Put(b"/config/a/b", b""))
 

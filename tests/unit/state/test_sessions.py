@@ -154,7 +154,8 @@ def test_a_full_window_is_predicted_without_changing_it(limit: str) -> None:
     before = (requests.floor, dict(requests.by_number), requests.size_bytes)
     assert refused(sessions.foresee(RequestId(1, last + 1))) is Code.REQUEST_WINDOW
     assert refused(sessions.foresee(RequestId(1, last + 1, 1))) is Code.REQUEST_WINDOW
-    # An earlier request, one that acknowledges others, one that is too late, and one of another session.
+    # The window does not refuse an earlier request, a request that acknowledges others, a request that is too late, or
+    # a request of another session.
     assert sessions.foresee(RequestId(1, last)) is None
     assert sessions.foresee(RequestId(1, last + 1, 2)) is None
     assert sessions.foresee(RequestId(1, 1, 2)) is None

@@ -158,7 +158,7 @@ OF_VERSION_1 = bytes.fromhex(
     "92049196c40161c4013102020101000000169205919193c40c712f30303030303030303030c40000"
     "00000009920691950101010101"
 )
-"""As written by the first release."""
+"""A snapshot written by the first release."""
 OF_VERSION_2 = bytes.fromhex(
     "43535441544502000000209200919a05034d0302cf0000018bcfe56800c307c40673656372657491"
     "9209c300000017920191929601cd03e8059192a161a13201a4726f6f740300000019920291940104"
@@ -169,7 +169,7 @@ OF_VERSION_2 = bytes.fromhex(
     "9194a4726f6f74a46861736891a4726f6f74020000001892089292a36f70739193c40161c4016201"
     "92a4726f6f74900000000b9206919701010102020102"
 )
-"""As written by the second release, with a time, authentication, an alarm, and records of every kind."""
+"""A snapshot written by the second release, with a time, authentication, an alarm, and records of every kind."""
 
 
 def small(*first: Command) -> StateMachine:

@@ -322,7 +322,7 @@ def test_a_range_is_sorted_and_filtered_before_its_limit() -> None:
         return b"".join(names(result)), result.more, result.count
 
     assert read(descending=True, limit=2) == (b"dc", True, 4)
-    # Equal keys are in ascending order, even in descending results.
+    # Keys with equal sort values are in ascending order, even in descending results.
     assert read(order=Order.VALUE) == (b"dabc", False, 4)
     assert read(order=Order.VALUE, descending=True) == (b"cabd", False, 4)
     assert read(order=Order.VERSION, descending=True, limit=1) == (b"b", True, 4)

@@ -37,7 +37,7 @@ from coordinator.state.znodes.paths import BUILT_IN, is_path
 from tests.unit.state.workload import NAMES, PROLOGUE, SESSIONS, Workload, bundle, examples, seeds
 
 PREFIX = b"a"
-"""Many of the keys of `Workload` are below it."""
+"""Many of the keys of `Workload` are below this prefix."""
 PATHS = [b"/b", b"/b", b"/c", b"/b/c", b"/b/d", b"/b/c/e", b"/b-", b"/zookeeper/x"]
 ODD_PATHS = [b"", b"/", b"b", b"//", b"/b/", b"/b\xff", b"/zookeeper", b"/zookeeper/config"]
 ACLS = [OPEN] * 6 + [(Acl(13, "world", "anyone"),), (Acl(31, "auth", ""),), ()]
@@ -123,7 +123,7 @@ def assert_sane(machine, tree):
 
 
 def assert_announced(before, after, events):
-    """The events lead from one tree to the other, step by step, and nothing changes without one."""
+    """Asserts that the events turn one tree into the other step by step, and that every change has an event."""
     paths = set(before)
     for type, path, _ in events:
         assert (path in paths) is (type is not EventType.CREATED)

@@ -248,7 +248,7 @@ def test_what_foreign_parsers_would_take_too_long_for_is_refused():
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_schemas(seed, monkeypatch):
-    """What the validator itself takes is limited by the worker process."""
+    """The cost of the schema validator itself is bounded by the limits of its worker process."""
     monkeypatch.setattr(values, "WORK_MAX", WORK_MAX)
     n = random.Random(seed).randrange(100, 300)
     schema = {"properties": {f"k{i}": {"$ref": "#"} for i in range(n)}}

@@ -149,7 +149,7 @@ async def test_a_pause_of_the_process_has_no_request_refused(work_clock: WorkClo
 
 
 async def budget_s(clock: WorkClock, kind: Kind, other_s: float) -> float:
-    """Returns the time that a long queue gets in a turn, if other work takes `other_s` of each."""
+    """Returns the time that a long queue gets per loop iteration, if other work takes `other_s` of each iteration."""
     done = []
     turns = queue(clock, "a", kind, 1_500, PIECE_S, done)
     for _ in range(12):

@@ -21,7 +21,7 @@ def timer():
 
 @pytest.fixture
 def monitor(timer, monkeypatch):
-    # No other delay is logged first.
+    # Turn off the log's rate limit, so that an earlier delay can't suppress the expected line.
     monkeypatch.setattr(stalls, "LOG_PAUSE_S", 0)
     monitor, handler = (
         stalls.StallMonitor(Measures(), timer),

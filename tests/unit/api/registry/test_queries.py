@@ -45,7 +45,7 @@ async def listed(api: Api, service: str = "", **fields: Any) -> pb.RegistryListR
 
 
 async def ids(api: Api, **fields: Any) -> list[str]:
-    """Returns all pages."""
+    """Returns the instance ids from all pages."""
     found: list[str] = []
     token = ""
     while True:

@@ -12,7 +12,7 @@ from coordinator_client._async.cluster_identity import ClusterIdentity
 
 
 class Endpoints:
-    """The cluster that each endpoint belongs to; 0: it does not answer."""
+    """Fake endpoints that report the id of their cluster. An endpoint with the id 0 does not answer."""
 
     def __init__(self, **served: int) -> None:
         self.served = served

@@ -48,7 +48,7 @@ async def pair() -> AsyncIterator[tuple[Scripted, Scripted]]:
 
 def to(*servers: Scripted, timeout_s: float = 5.0) -> aio.Client:
     endpoints = [server.endpoint for server in servers]
-    # Without numbers; test_numbered_writes.py tests the others.
+    # Numbered writes are tested in test_numbered_writes.py.
     return aio.connect(endpoints, timeout_s=timeout_s, shuffle=False, numbered_writes=False)
 
 

@@ -120,7 +120,7 @@ def test_a_blocking_callback_does_not_end_other_sessions() -> None:
         before = threading.active_count()
         wait_renewed(kept)
         more = [client.session(5).open() for _ in range(8)]
-        assert threading.active_count() <= before + 4  # and not one for each session
+        assert threading.active_count() <= before + 4  # There is no thread per session.
         for session in more:
             session.close()
         done.set()

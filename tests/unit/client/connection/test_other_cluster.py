@@ -270,7 +270,7 @@ async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
         ):
             await client.put("/a", "1")
             for index in (0, 1):
-                # One after the other is lost, and the third one is not mistaken for a node of their cluster.
+                # Two nodes fail in turn, and the third endpoint is not mistaken for a node of their cluster.
                 await stage.stop_front(index)
                 await client.put("/a", "2")
                 await stage.start_front(index)

@@ -287,7 +287,7 @@ def test_a_blocking_client_at_rest_closes_its_second_connection(
     stage_thread: StageThread, monkeypatch
 ) -> None:
     monkeypatch.setattr(blocking_connection, "DIRECT_S", 1e6)
-    # On a busy machine, a slow call would make it change nodes.
+    # On a busy machine, a slow call would make the client change nodes.
     monkeypatch.setattr(blocking_connection.Connection, "_note_silence", lambda *_: None)
     leader, own = stage_thread.stage.endpoints[:2]
     stage_thread.stage.bus.addresses[1] = leader
@@ -368,7 +368,7 @@ async def test_a_watch_that_resumes_in_a_reconnect_storm_stays_on_an_overloaded_
     monkeypatch.setattr(Backoff, "LAST_S", 0.01)
     monkeypatch.setattr(FrontConnection, "_start_call", refuse_some)
     monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
-    # grpcio's server refuses no streams because of its load.
+    # Use the default gRPC server, because grpcio's never refuses streams when it is overloaded.
     monkeypatch.setattr(hosts, "HOST", "front")
     async with (
         Stage() as stage,

@@ -230,7 +230,7 @@ async def test_a_node_that_does_not_answer_is_left_in_time() -> None:
 
 
 async def test_a_session_is_lost_when_its_client_opens_its_id_again(client: aio.Client) -> None:
-    """No keep-alive has shown its end yet, and the next one would be confirmed."""
+    """No keep-alive has revealed the end of the old session yet, and the next keep-alive would succeed."""
     losses = []
     async with client.session(600) as other:
         old = await client.session(600, id=7, on_lost=losses.append).open()
@@ -255,6 +255,6 @@ async def test_a_slow_close_does_not_affect_the_next_session_with_its_id(
     await client.session(600).open()
     await old.open()
     assert await old.close() and not new.lost.is_set()
-    # Only sessions that are kept alive learn of this.
+    # The client marks only the sessions that it still keeps alive as lost when it closes.
     await client.close()
     assert await new.lost.wait(5)

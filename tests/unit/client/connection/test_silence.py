@@ -149,6 +149,6 @@ async def test_the_blocking_client_leaves_it_too() -> None:
                 thread.start()
             for thread in threads:
                 await asyncio.to_thread(thread.join, WAIT_S)
-            # The first one was alone, and asks no other node before part of its time has passed.
+            # The first call was alone, and asks no other node before part of its time has passed.
             assert found == ["new"] * 4 and now() - began_s < 4
             old.goes.set()

@@ -108,7 +108,7 @@ async def test_closing_waits_a_moment_for_interrupted_work(work_s, waited_s):
 
 
 async def cancel_all(spared):
-    """What many programs do when they begin to shut down."""
+    """Cancels all tasks except `spared`, as many programs do when they shut down."""
     tasks = asyncio.all_tasks() - spared
     for task in tasks:
         task.cancel()

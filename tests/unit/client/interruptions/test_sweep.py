@@ -79,7 +79,7 @@ class Bench:
                 if (session.keys or id in self.opened) and not may_remain:
                     left.append(f"a session for {dict(session.metadata)} with {session.keys}")
                 else:
-                    # The client has never learned its id, so it does not renew it.
+                    # The client has never learned the session's id, so it does not renew it.
                     await self.other.close_session(id)
         renewed = {
             id for each in self.clients[0]._connection.keep_alives.all for id in each._on_lost
@@ -102,7 +102,8 @@ class Bench:
         try:
             await faults.run(row.program(given), self.blocking, fault)
         except expected as error:
-            self.kept = error  # With its frames, so that no finalizer does the work.
+            # Keep the error and its frames alive, so that no finalizer does the cleanup.
+            self.kept = error
             assert fault.steps >= fault.step
         else:
             assert fault.error is CallFailed or fault.steps < fault.step, f"{fault} was swallowed"
@@ -162,7 +163,11 @@ KINDS = [
 
 
 def cases():
-    """A program gets the first kinds of faults before a merge. A full run adds the others, and its variants."""
+    """Yields the cases.
+
+    The run before a merge tries only the first kinds of faults. A full run adds the other kinds, and the variants of
+    each program.
+    """
     for name, transport in itertools.product(ROWS, ("http2", "grpcio")):
         variant = name.endswith("_explicit") and name != "claim_explicit"
         count = 0 if variant else {"http2": 2, "grpcio": 1}[transport]

@@ -11,7 +11,7 @@ from tests.unit.client.stage import Stage
 
 @pytest.fixture
 async def client(stage):
-    """Without numbered writes, whose session would be among those that the tests count."""
+    """A client without numbered writes, because their session would distort the tests' session counts."""
     async with aio.connect(stage.addresses, numbered_writes=False) as client:
         yield client
 

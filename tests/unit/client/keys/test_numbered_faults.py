@@ -66,7 +66,7 @@ class Chaos:
             await self._stage.start_front(index)
 
     async def _lose_front(self) -> None:
-        """Makes a node unreachable, or reachable again. At least one always is."""
+        """Makes a node unreachable, or reachable again. At least one node always stays reachable."""
         index = self._chance.choice(sorted(ALL))
         if index not in self._up:
             await self._stage.start_front(index)

@@ -40,7 +40,7 @@ async def test_writes_beyond_the_window_wait_in_order(ledger: Ledger, endpoints:
         await arrive(ledger, 1)
         with pytest.raises(Unavailable, match="2 writes"):
             await client.put("/late", timeout_s=0.1)
-        # Completing the second makes no room: the cluster counts from the lowest open number.
+        # Completing the second write makes no room: the cluster counts from the lowest open number.
         second.set()
         await puts[1]
         with pytest.raises(Unavailable, match="2 writes"):
@@ -66,7 +66,7 @@ async def test_a_write_refused_for_a_full_window_gets_a_new_number(
     first.set()
     await slow
     await large
-    # With its first number, it would have blocked the acknowledgement of later ones.
+    # If the write had kept its first number, it would have blocked the acknowledgement of later writes.
     numbers = [put[2:] for put in ledger.puts if put[0] == "/large"]
     assert numbers[0] == (2, 1) and numbers[-1] == (4, 4)
 

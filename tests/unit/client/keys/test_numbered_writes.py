@@ -284,7 +284,7 @@ async def test_the_next_write_opens_the_session_if_one_gives_up(
     with pytest.raises(Unavailable):
         await hasty
     first.cancel()
-    await arrive(ledger, 1)  # The third one opens the session now, and the node is silent again.
+    await arrive(ledger, 1)  # The third write opens the session now, and the node is silent again.
     await third
     assert [put[0] for put in ledger.puts] == ["/third"]
 

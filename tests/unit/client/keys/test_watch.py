@@ -269,7 +269,7 @@ async def test_a_watch_reports_whether_it_is_connected(stage: Stage, client: aio
         for node in range(3):
             await stage.stop_front(node)
         await until(lambda: not watch.served, WAIT_S)
-        # There is no node to request it from, which does no harm.
+        # There is no node to request progress from, which does no harm.
         await watch.request_progress()
         for node in range(3):
             await stage.start_front(node)

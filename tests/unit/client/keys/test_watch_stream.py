@@ -150,7 +150,7 @@ async def test_another_cluster_only_ends_the_watch_of_the_old_one(stage: Stage) 
         async with aio.connect(endpoints, shuffle=False) as client:
             old = await client.watch("/x").open()
             await stage.stop_front(0)
-            # The first watch has a revision that this node does not know; the next one does not.
+            # The old watch has seen a revision that this node does not know, unlike the next watch.
             with pytest.raises(ClusterMismatch):
                 await old.next(WAIT_S)
             async with client.watch("/x") as new:
@@ -232,7 +232,7 @@ async def test_watches_leave_a_silent_stream(
 
 async def test_the_immediate_failure_of_a_stream_reaches_its_watch() -> None:
     class Failed:
-        """Like all streams while no node can be reached."""
+        """A stream that fails at once, as all streams do while no node is reachable."""
 
         endpoint, opened_s, long = "127.0.0.1:1", 0.0, False
 

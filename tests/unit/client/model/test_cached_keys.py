@@ -28,7 +28,7 @@ def delete(key: bytes, revision: int, cause: Cause = Cause.DELETED) -> Event:
 def test_the_content_equals_the_result_of_all_batches(
     steps: list[tuple[bool, dict[bytes, bool]]],
 ) -> None:
-    """Compares it with a dict. A reader that reads nothing until the end gets the difference."""
+    """Compares the cache with a dict. A reader that reads only at the end gets the net changes."""
     copy, model = SortedKeys(b"/a/"), dict[bytes, KeyValue]()
     first, late = CacheChangeBuffer((), 0), CacheChangeBuffer((), 0)
     followed = dict[bytes, KeyValue]()

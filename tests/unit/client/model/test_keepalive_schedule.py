@@ -85,7 +85,7 @@ def test_many_clients_that_a_node_answers_together_send_together(many_clients, d
         assert schedule.due(sent_s) == [1]
         schedule.answered(alive(1), 0.25, many_clients=many_clients)
         found.append(0.25 + schedule.wait_s(0.25))
-    # None is later than a third of the TTL after the last one.
+    # No keep-alive follows the previous one by more than a third of the TTL.
     assert found == pytest.approx(due_s)
 
 
@@ -94,7 +94,8 @@ def test_the_timeout_of_a_message_depends_on_its_most_urgent_session() -> None:
     schedule.add(1, Lifetime(60, 0), 0)
     assert schedule.due(0) == [1] and not schedule.late(0.25)
     schedule.add(2, Lifetime(1, 0.5), 0.5)
-    assert schedule.due(0.5) == [2]  # it does not wait for the reply to the other one
+    # Session 2 does not wait for the reply to the other session's keep-alive.
+    assert schedule.due(0.5) == [2]
     now_s = 0.5
     while not schedule.late(now_s):
         now_s += schedule.wait_s(now_s)

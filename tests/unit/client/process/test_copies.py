@@ -113,7 +113,7 @@ async def test_an_instance_stays_listed_under_a_new_session(stage, client):
 
 
 async def test_writes_without_a_nonce_are_told_apart_by_their_content(client):
-    """As those of earlier releases, and of programs in other languages."""
+    """Earlier releases, and programs in other languages, send writes without a nonce."""
 
     async def put(value, below=0):
         number = common_pb2.RequestId(session=session.id, sequence=1, acknowledged_below=below)
@@ -144,7 +144,7 @@ async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monk
 def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread, monkeypatch):
     stage_thread.run(lambda: use_nonces(stage_thread.stage))
     client = coordinator_client.connect(stage_thread.addresses, transport=HTTP2, timeout_s=4)
-    # Otherwise a thread does that now, and a fork would copy the locks that it holds.
+    # Skip the comparison of endpoints. A thread would run it now, and a fork would copy that thread's locks.
     client._connection.cluster.compared = True
     client.put("/before")
     without_hooks(monkeypatch)
@@ -152,7 +152,8 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
 
     def work():
         forks.mark[0] = 1
-        # The answers to an earlier child wake the parent's thread, and a fork would copy the locks that it holds.
+        # Wait until all children are forked. The answers to an earlier child wake the parent's thread, and a fork would
+        # copy the locks that it holds.
         os.read(start, 1)
         written, tenures = [], []
         for number in range(3):
@@ -167,7 +168,8 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
     generation = forks.generation()
     with client:
         children = [Child(work) for _ in range(3)]
-        os.write(starter, bytes(100))  # Also for children that replace crashed ones.
+        # The extra bytes are for children that replace crashed children.
+        os.write(starter, bytes(100))
         results = [child.result() for child in children]
         os.close(start)
         os.close(starter)
@@ -195,7 +197,10 @@ def step_clock(monkeypatch):
 
 
 def cut_streams(client):
-    """A restored process finds its connections gone, or continued by its original."""
+    """Cancels the keep-alive streams.
+
+    A restored process finds its connections closed, or still in use by the original process.
+    """
     for keep_alive in client._connection.keep_alives.all:
         (keep_alive._stream or keep_alive._unused[0]).cancel()
 
@@ -279,7 +284,7 @@ async def test_a_lock_changes_hands_right_after_a_step(step_clock, client):
 
 
 async def test_a_stream_that_ends_before_its_first_use_is_replaced(step_clock, stage):
-    """As when its node restarts, or a proxy takes it for idle."""
+    """A stream can end unused if its node restarts, or if a proxy closes it as idle."""
     async with (
         aio.connect(stage.addresses, numbered_writes=False) as client,
         client.lock("job", ttl=600) as lock,

@@ -28,7 +28,10 @@ THREADS = ("main", "caller", "client")
 
 
 class Garbage:
-    """Only the collector ends this object, which then calls a function, and notes what that returns or raises."""
+    """An object that only the garbage collector frees.
+
+    Its finalizer calls a function, and records the result or exception.
+    """
 
     def __init__(self, finalize, outcomes):
         self.cycle, self.finalize, self.outcomes = self, finalize, outcomes
@@ -60,7 +63,7 @@ def outcome_of(finalize):
 
 
 def cases():
-    """All points take minutes, so most runs try every so many."""
+    """Yields the cases. Trying every interruption point takes minutes, so most runs try only every n-th point."""
     yield put, HTTP2, "caller", 23
     for prepare, thread in itertools.product(OPERATIONS, THREADS):
         yield pytest.param(prepare, HTTP2, thread, 41, marks=pytest.mark.ci)
@@ -95,7 +98,7 @@ def test_a_finalizer_can_release_a_lock(
                     operation()
                     cache.wait_for_revision(client.put("/cached").revision, WAIT_S)
         if interrupter.point:
-            # A collection does nothing while another thread is in one.
+            # A collection does nothing while another thread is collecting.
             wait_until(lambda: releases and (releases[0] or gc.collect() < 0), WAIT_S)
             assert releases == [[True]]
         else:

@@ -307,7 +307,7 @@ def test_a_child_can_create_an_asyncio_client(stage_thread: StageThread) -> None
 async def test_an_asyncio_client_is_refused_in_the_child(stage: Stage, client: aio.Client) -> None:
     await client.put("/a", "parent")
     async with client.lock("l") as lock, client.session(5) as session:
-        # A program that forks in a coroutine can continue with it.
+        # If a program forks inside a coroutine, the child can continue to run that coroutine.
         for _ in range(ATTEMPTS_MAX):
             child = os.fork()
             if child == 0:
@@ -316,7 +316,7 @@ async def test_an_asyncio_client_is_refused_in_the_child(stage: Stage, client: a
                     assert not lock.held and session.lost
                     with pytest.raises(NotUsableHere, match="forked"):
                         await client.put("/a", "child")
-                    # As when blocks are left during the exit.
+                    # Leave the `async with` blocks, as the child does when it exits.
                     await lock.__aexit__(None, None, None)
                     await session.close()
                     await client.close()
@@ -384,5 +384,6 @@ def test_a_child_numbers_its_writes_although_the_parent_was_in_one(blocking) -> 
         return blocking._writes._numbering is not None
 
     blocking.put("/parent")
-    blocking._writes._main_thread_writes = True  # Another thread forks at such a moment.
+    # Simulate a fork by another thread while the main thread is writing.
+    blocking._writes._main_thread_writes = True
     assert in_child(numbers)

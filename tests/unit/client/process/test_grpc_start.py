@@ -46,7 +46,7 @@ def run(program: str, transport: str, *arguments: str, **environment: str) -> st
 def test_children_of_an_idle_client_work(
     stage_thread: StageThread, transport: str, crashes_max: int
 ) -> None:
-    # With grpcio's default, about a third of them crash; with our setting, fewer than one in a hundred
+    # With grpcio's default, about a third of the children crash; with our setting, fewer than one in a hundred
     # (docs/reference/client-behaviour.md).
     crashed, written, setting = run(FORKS, transport, stage_thread.addresses).split()
     assert int(crashed) <= crashes_max

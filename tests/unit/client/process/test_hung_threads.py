@@ -70,6 +70,6 @@ def test_the_program_sees_the_loss_without_any_thread_of_the_client(blocking, mo
         assert waiter.submit(locks[-1].lost.wait, 2 * WAIT_S).result(WAIT_S)
         assert session.lost.wait(WAIT_S)
         assert all(each.lost.is_set() and not each.held for each in locks)
-    # Keep-alives that work again don't take a loss back.
+    # The locks stay lost even when keep-alives work again.
     assert not any(each.held for each in locks)
     session._stop_keep_alive()

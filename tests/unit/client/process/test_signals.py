@@ -31,11 +31,11 @@ from tests.unit.client.process.points import (
 
 
 class TimeLimit(TimeoutError, ValueError, RuntimeError):
-    """It is of the built-in classes that the client catches for its own reasons."""
+    """An exception that derives from the built-in classes that the client catches internally."""
 
 
 def cases(operations):
-    """All points take minutes, so most runs try every so many."""
+    """Provides the cases. Trying every interruption point takes minutes, so most runs try only every n-th point."""
     longest = [pytest.mark.full, pytest.mark.timeout(900)]
     rows = [(put, HTTP2, 23)] + [
         pytest.param(operation, transport, stride, marks=mark)
@@ -97,7 +97,7 @@ def test_a_handler_can_make_calls_and_close_everything(connect, prepare, stride)
             stopped.append(True)
 
         stopped = []
-        # What a closed client leaves behind would block the next attempt.
+        # Close the sessions that the closed client left behind, which would block the next attempt.
         for each in observer.sessions():
             observer.close_session(each.id)
         with connect() as client, contextlib.ExitStack() as stack:

@@ -15,7 +15,7 @@ WAIT_S = 10
 
 
 async def pending(*tasks: asyncio.Task[None]) -> bool:
-    """Whether all of them are still waiting a moment later."""
+    """Returns whether all tasks are still waiting a moment later."""
     done, _ = await asyncio.wait(tasks, timeout=0.1, return_when=asyncio.FIRST_COMPLETED)
     return not done
 
@@ -42,7 +42,7 @@ async def test_all_waiting_clients_continue_when_the_barrier_is_removed(client: 
     await barrier.create()
     waiting = [asyncio.create_task(client.barrier("b").wait(WAIT_S)) for _ in range(5)]
     assert await pending(*waiting)
-    # Neither removing a barrier whose name has the same beginning nor writing the key opens it.
+    # The barrier is not opened by removing a barrier whose name starts the same, nor by writing its key.
     await client.barrier("b2").create()
     await client.barrier("b2").remove()
     await client.put(barrier.key, "x")

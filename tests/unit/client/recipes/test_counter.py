@@ -48,7 +48,7 @@ async def test_a_number_out_of_range_changes_nothing(client: aio.Client) -> None
     assert await stale.add(1) == 2**63 - 1
     with pytest.raises(InvalidArgument, match="64 bits"):
         await counter.add(1)
-    # The last known value would not allow it, but the current one does.
+    # The last known value would not allow the addition, but the current one does.
     await stale.add(-10)
     assert await counter.add(1) == 2**63 - 10
     with pytest.raises(InvalidArgument, match="whole number"):

@@ -142,7 +142,7 @@ async def test_readers_share_the_lock_and_writers_do_not(client: aio.Client) -> 
     writer = shared.writer()
     writing = asyncio.create_task(writer.acquire())
     await wait_count(client, "/locks/a/", 3)
-    # It arrived after the writer, so it waits for it.
+    # This reader arrives after the writer, so it waits for the writer.
     reading = asyncio.create_task(readers[2].acquire())
     await wait_count(client, "/locks/a/", 4)
     await readers[1].release()

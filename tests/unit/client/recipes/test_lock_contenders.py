@@ -47,7 +47,7 @@ async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) 
         waiting = asyncio.create_task(lock.acquire())
         await asyncio.wait_for(looked.wait(), WAIT_S)
         before = len(asked)
-        # Longer than its TTL. Only keep-alives are sent, on their stream.
+        # Wait longer than the TTL. Meanwhile, the client sends only keep-alives, on their own stream.
         await idle(0.7)
         assert len(asked) == before
         await holder.release()
@@ -78,7 +78,7 @@ async def test_getting_the_lock_does_not_read_the_whole_queue(client: aio.Client
     await locks[0].release()
     await asyncio.wait_for(waiting[0], WAIT_S)
     assert looks.empty()
-    # Its predecessor leaves the queue. It does not get the lock, but waits for another predecessor.
+    # A waiter's predecessor leaves the queue. The waiter does not get the lock, but waits for its new predecessor.
     waiting[1].cancel()
     await asyncio.wait_for(looks.get(), WAIT_S)
     assert not waiting[2].done()
@@ -109,7 +109,7 @@ async def test_a_cancelled_client_leaves_the_queue(client: aio.Client) -> None:
         assert waiting[1].cancelled() or await asyncio.wait([waiting[1]])
         waiting[0].cancel()
         await wait_count(client, "/locks/a/", 2)
-    # The last one continues, although the clients that it waited for have left the middle of the queue.
+    # The last client gets the lock, although the clients that it waited for have left the middle of the queue.
     assert await asyncio.wait_for(waiting[2], WAIT_S) > 0
 
 

@@ -71,7 +71,7 @@ async def test_a_loss_is_reported_at_once_and_only_once(stage: Stage, client: ai
     assert await lock.release() is False
     for node in range(3):
         await stage.start_front(node)
-    # It can be acquired again, and then it is no longer lost.
+    # The lock can be acquired again, and then it is no longer lost.
     assert await lock.acquire(WAIT_S) > fence
     assert lock.held and not lock.lost.is_set() and lock.lost_reason == ""
     assert repr(lock) == f"<Lock /locks/a: held, fence {lock.fence}>"

@@ -262,7 +262,7 @@ async def test_unknown_outcomes_of_claims_lose_no_item(stage: Stage) -> None:
             with pytest.raises(OutcomeUnknown):
                 await queue.claim(session, 0)
             assert await queue.size() == 0
-            # The unknown claim is released by the next one.
+            # The next claim releases the claim whose outcome was unknown.
             claim = await queue.claim(session, 0)
             loss.left = 1
             with pytest.raises(OutcomeUnknown):

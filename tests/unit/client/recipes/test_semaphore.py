@@ -14,7 +14,7 @@ from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
 async def test_the_number_of_holders_is_limited(client: aio.Client) -> None:
     inside = most = 0
     fences: list[int] = []
-    # No holder leaves before this many are inside.
+    # No holder leaves before three holders are inside.
     together = asyncio.Barrier(3)
 
     async def contend() -> None:

@@ -76,7 +76,7 @@ def test_an_unreachable_instance_fails_no_request(
 ) -> None:
     client = connect(view)
     servers[0].stop()
-    # None of these may be sent twice, and the body can only be read once.
+    # None of these requests may be sent twice, and the body can only be read once.
     for _ in range(6):
         body, headers = iter([b"once"]), {"Content-Length": "4"}
         assert client.post(f"{URL}/", content=body, headers=headers).text == "b"
@@ -184,7 +184,7 @@ def test_connections_of_a_removed_instance_close_after_the_last_request(
         assert {first.read(), second.read()} == {b"a", b"b"}
     for server in servers:
         server.wait_open(0)
-    # Even without another request.
+    # The connections also close if no further request is made.
     view.show(a, b)
     assert {client.get(f"{URL}/").text for _ in range(2)} == {"a", "b"}
     view.show(a)
@@ -237,7 +237,7 @@ def test_certificates_name_the_service(tmp_path: Path, connect: Open) -> None:
         trust = authority.client_context()
         assert connect(view, verify=trust).get(f"https://{SERVICE}/").text == "a"
         view.show(other.instance())
-        # Waiting does not fix a certificate.
+        # A certificate error is not retried, because waiting would not fix it.
         with pytest.raises(httpx.ConnectError, match="CERTIFICATE_VERIFY_FAILED"):
             connect(view, verify=trust, retry_s=1_000).get(f"https://{SERVICE}/")
         client = connect(view, verify=trust, host="payments.example.org")

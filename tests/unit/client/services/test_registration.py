@@ -93,7 +93,7 @@ async def test_an_instance_registers_again_after_a_lost_session(client: aio.Clie
         changes = view.changes()
         for _ in range(2):
             assert (await changes.next(WAIT_S)).type.value == "added"
-            # Watchers may see it before the program that registered it.
+            # Watchers may see the instance before the program that registered it.
             assert await mine.wait_registered(WAIT_S)
             assert mine.session is not None
             await client.close_session(mine.session.id)
@@ -248,7 +248,7 @@ async def test_an_instance_takes_back_the_keys_that_the_guard_kept(
     async with client.register("pay", "127.0.0.1", 80, id="i-1") as mine:
         await mine.set_state("warning", "w")
         assert mine.session is not None
-        # As the guard leaves it: both keys belong to another session.
+        # Simulate the guard, which moves both keys to another session.
         async with client.session(5) as successor:
             kept = client.txn().then(
                 Put(DEFINITION, mine.instance.to_json(), successor),
@@ -264,7 +264,10 @@ async def test_an_instance_takes_back_the_keys_that_the_guard_kept(
 
 @contextlib.asynccontextmanager
 async def away(mine: aio.Registration):
-    """Lets a registration lose its session, whose id it yields. It only registers again after the block."""
+    """Makes a registration lose its session, and yields the session's id.
+
+    The registration registers again only after the block.
+    """
     lost, register, back = mine.session, mine._register, asyncio.Event()
 
     async def later(timeout_s):
@@ -509,7 +512,7 @@ async def test_a_state_set_without_a_session_is_written_later(
         assert await session.lost.wait(WAIT_S)
         with pytest.raises(SessionLost):
             await mine.set_state("warning")
-        # Long enough for the cluster to end the session, too.
+        # Wait long enough for the cluster to end the session, too.
         await idle(0.7)
         for node in range(3):
             await stage.start_front(node)

@@ -12,7 +12,10 @@ from coordinator_client._transport.http2_async import _connect_aside
 
 @pytest.mark.parametrize("turns", [None, 0, 1])
 def test_the_socket_of_a_cancelled_attempt_is_closed(turns):
-    """`turns`: those of the event loop between connecting and cancelling; None: it connects after the loop's end."""
+    """`turns` is the number of event loop iterations between connecting and cancelling.
+
+    If it is None, the connection is established after the loop has ended.
+    """
     allowed, threads = threading.Event(), []
 
     def connect():

@@ -32,7 +32,7 @@ async def test_a_failed_write_does_not_hide_why_a_stream_was_refused(
     await server.start()
     link = Link(endpoint, transport="grpcio")
     try:
-        for _ in range(100):  # Not every refusal meets a write.
+        for _ in range(100):  # Repeat, because not every refusal coincides with a write.
             stream = link.open_stream(calls.WATCH)
             for _ in range(20):
                 stream.send(watch_pb2.WatchRequest())

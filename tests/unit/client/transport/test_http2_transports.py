@@ -55,7 +55,7 @@ every = pytest.mark.parametrize("kind", CALLERS)
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing retries a connection here, so the thread of a node may take long to greet."""
+    """Raises the connect timeout, because nothing retries here and a node's thread may be slow to respond."""
     monkeypatch.setattr(destination, "CONNECT_TIMEOUT_S", 30)
 
 

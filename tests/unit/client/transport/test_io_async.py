@@ -121,7 +121,7 @@ async def test_canceling_a_stream_wakes_its_reader() -> None:
 
 
 async def test_sending_does_not_wait_for_a_silent_node() -> None:
-    """A paused node: the operating system accepts connections for it."""
+    """The socket acts like a paused node, for which the operating system still accepts connections."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         link = io.Link(f"127.0.0.1:{listening.getsockname()[1]}")
         stream = link.open_stream(calls.WATCH)
@@ -165,7 +165,7 @@ class Flood:
             self.sent += 1
 
     async def wait_until_it_stands(self) -> None:
-        """Waits until no more messages are sent, which must not take many."""
+        """Waits until the sender is blocked, which must happen after a few messages."""
         before = -1
         while before != self.sent:
             before = self.sent

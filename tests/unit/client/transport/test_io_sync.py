@@ -144,7 +144,7 @@ def test_messages_for_a_node_that_does_not_read_are_bounded() -> None:
         stream = link.open_stream(calls.WATCH)
         # grpcio accepts one or two messages before it has sent them.
         revisions = range(STREAM_OUTGOING_MAX + 3)
-        # One thread for all, so that they are sent before the attempt to connect ends.
+        # Send all messages in one thread, so that they are queued before the connection attempt ends.
         io.shielded(lambda: [stream.send(create(revision)) for revision in revisions])()
         with pytest.raises(CallFailed) as raised:
             stream.next(5)

@@ -77,7 +77,7 @@ def test_responses_of_other_servers(status: int, content_type: bytes, code: Code
     found = refusal(head)
     assert (found and found.code) == code
     if code is not None:
-        # The same if that is the whole response.
+        # The outcome is the same if the headers are the whole response.
         assert outcome_of(head).failure == found
 
 

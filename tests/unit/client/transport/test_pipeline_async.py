@@ -57,7 +57,7 @@ async def test_calls_of_one_turn_share_messages() -> None:
             replies = await asyncio.gather(*made)
             assert [reply.key for reply in replies] == [f"/{n}".encode() for n in range(100)]
 
-        await make_calls()  # All of them may wait for a connection.
+        await make_calls()  # These first calls may all have to wait for a connection.
         assert sizes in ([100], [pipelining.CALLS_TOGETHER, 100 - pipelining.CALLS_TOGETHER])
         sizes.clear()
         await make_calls()

@@ -74,7 +74,7 @@ def test_an_address_that_does_not_answer() -> None:
 
 
 def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before the attempt with the first one has timed out."""
+    """The next address is tried before the attempt on the first address has timed out."""
     assert sockets.NEXT_ADDRESS_S < sockets.CONNECT_TIMEOUT_S
     silent, waiting = full()
     with listening() as server:

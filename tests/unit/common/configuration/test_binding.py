@@ -33,7 +33,7 @@ def settings(documents, into=dict, profiles=("prod",), **environment):
 
 @pytest.fixture(params=["dataclass", "msgspec", "pydantic"])
 def record(request):
-    """Makes a type of fields."""
+    """A function that creates a record type with the given fields."""
 
     def make(**fields):
         if request.param == "dataclass":

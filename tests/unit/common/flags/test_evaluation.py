@@ -83,7 +83,7 @@ def test_a_rollout_has_the_same_users_as_a_fraction() -> None:
 
 
 def test_hashes_are_those_of_flagd() -> None:
-    # Of its evaluator for Python, 2.0.0.
+    # The expected hashes come from version 2.0.0 of flagd's Python evaluator.
     shares = Counter(hash_of(["flag", user]) * 4 >> 32 for user in USERS)
     assert all(1100 < count < 1400 for count in shares.values())
     hashes = {"ann@example.com": 2301426354, 7: 1753412482, 1.5: 346941878, -1: 2129959832}

@@ -54,7 +54,7 @@ def test_off_is_off_for_all_and_on_brings_back_what_was() -> None:
     for definition, on, off in every_flag():
         dark = read(write(switch_off(definition)))
         assert set(given(dark)) == {off} and (status_of(dark), who_gets(dark)) == ("off", off)
-        # Evaluators that know no switch only run the rule.
+        # An evaluator that does not know the switch only runs the rule, which must also give the off variant.
         rule = targeting.build(dark.targeting, "a", tuple(dark.variants))
         assert dark.state == "ENABLED" and {rule(*user) for user in USERS} == {off}
         assert switch_off(dark) == dark and active(dark) is None

@@ -28,7 +28,7 @@ CONTEXT = {
 
 
 def result(rule: Any) -> Any:
-    """Returns the result of a rule. As an item of a list, it need not be the name of a variant."""
+    """Returns the result of a rule. The rule is wrapped in a list, so that its result need not name a variant."""
     (found,) = build({"merge": [[rule]]}, "flag", ())("u1", CONTEXT)
     return found
 

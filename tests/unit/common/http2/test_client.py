@@ -267,7 +267,7 @@ CALLS = st.lists(st.tuples(SIZES, SIZES, st.booleans()), min_size=1, max_size=8)
 def test_everything_arrives_at_a_server_of_h2(
     calls: list[tuple[int, int, bool]], window: int, streams_max: int
 ) -> None:
-    """`calls`: the sizes of requests and responses, and whether there are trailers."""
+    """`calls` has the sizes of requests and responses, and whether there are trailers."""
     server = h2.connection.H2Connection(
         h2.config.H2Configuration(client_side=False, header_encoding=False)
     )
@@ -353,7 +353,7 @@ def test_our_client_and_server_work_together(steps: list[tuple[str, int, int]]) 
     client.begin()
     server.begin()
     sent: dict[int, list[int]] = {}
-    """By stream: bytes that the client sent, the server received, the server sent, the client received."""
+    """For each stream, the bytes sent by the client, received by the server, sent by it, and received by the client."""
     ended: set[int] = set()
 
     def exchange() -> None:

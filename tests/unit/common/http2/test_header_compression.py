@@ -25,7 +25,7 @@ class Row:
     section: str
     text: str
     fields: list[Field] | None
-    """None: the block can't be decoded."""
+    """The decoded fields, or None if the block can't be decoded."""
     block: bytes
     prepare: Callable[[Decoder], object] = lambda decoder: None
 

@@ -246,7 +246,10 @@ class Program:
             self.hurry(stream_id, size)
 
     def hurry(self, stream_id: int, size: int) -> None:
-        """Ends a response, possibly before the request, whose rest is then lost; the response never is."""
+        """Ends a response, possibly before its request.
+
+        The rest of the request is then lost, but the response never is.
+        """
         if stream_id in self.answering - self.gone:
             self.answering.discard(stream_id)
             if stream_id not in self.whole:

@@ -260,7 +260,10 @@ def test_6_5_3_settings_are_acknowledged_in_order() -> None:
 
 
 def test_6_9_1_content_sent_before_our_settings_arrived_is_accepted() -> None:
-    """Until the client acknowledges them, the default of 65,535 holds; then windows may become negative (6.9.2)."""
+    """Until the client acknowledges our settings, the default window of 65,535 applies.
+
+    Afterwards, windows may become negative (section 6.9.2).
+    """
     dialogue = Dialogue(TIGHT, greet=False)
     dialogue.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", hf.SettingsFrame(0), dialogue.headers(1))
     dialogue.send(raw(0, 0, 1, bytes(16_000)), ACK)

@@ -14,7 +14,7 @@ HOUR_S = 3600
 
 
 def kept_of(hours, files_min, days_min):
-    """Takes a backup in each of these hours; returns the hours of those that are left."""
+    """Takes a backup in each of these hours; returns the hours of the backups that are left."""
     kept = []
     for hour in hours:
         kept.append(Backup(hour * HOUR_S, str(hour)))

@@ -35,7 +35,7 @@ IN_A_PROCESS = trial.Trial.run
 
 
 class Stage:
-    """A node whose backups go by a clock that the test sets."""
+    """A node whose backups are scheduled by a clock that the test sets."""
 
     def __init__(self, tmp_path):
         self.folder = tmp_path / "backups"
@@ -85,7 +85,7 @@ def stage(tmp_path, monkeypatch):
     monkeypatch.setattr(ClusterClock, "now_s", lambda _: stage.now_s)
     for name in ("LOOK_S", "PAUSE_S_MIN", "PAUSE_S_MAX"):
         monkeypatch.setattr(schedule, name, 0.02)
-    # A process for each backup would take long.
+    # Check backups in this process, because starting a process for each backup would be slow.
     monkeypatch.setattr(trial.Trial, "run", lambda _, file, size_bytes: trial.load(file) or "")
     return stage
 
@@ -108,7 +108,7 @@ async def test_backups_are_taken_when_due_and_old_ones_go(stage):
         }
     entry = json.loads((stage.folder.parent / "data/audit.log").read_text().splitlines()[0])
     assert (entry["user"], entry["action"]) == ("system", "save snapshot")
-    # A restart takes none that is not due, and an unfinished file does not stay.
+    # A restart takes no backup unless one is due, and removes an unfinished file.
     before = stage.files()
     (stage.folder / f".n1-{stage.node.state.cluster_id:016x}.part").write_text("of a crash")
     stage.now_s += 5
@@ -141,7 +141,7 @@ def damages_writes(stage, patch):
 
 
 def loses_the_end_of_the_state(stage, patch):
-    """The checksum is right all the same."""
+    """Truncates the state in a backup, in such a way that the checksum is still correct."""
 
     def read_back(folder):
         file = real(folder)
@@ -212,7 +212,7 @@ def test_a_file_that_vanishes_before_it_is_loaded_is_an_error_of_the_disk(tmp_pa
 
 @pytest.mark.ci
 async def test_a_missing_folder_is_not_created(stage):
-    """It may be on a disk that is not mounted."""
+    """The folder may be on a disk that is not mounted."""
     stage.folder.rmdir()
     async with stage.running():
         await until(lambda: stage.status.error, WAIT_S)

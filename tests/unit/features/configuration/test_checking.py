@@ -71,6 +71,6 @@ async def test_programs_are_compared_with_the_documents(rest: Rest) -> None:
 
     assert await programs("current") == [True, True, False]
     assert await programs("next") == [["/config/shop/default.yaml"], [], []]
-    # That leaves the newest revision as it is.
+    # Deleting this document does not change the newest revision among the documents.
     await rest.ask("DELETE", "/keys/config/shop/default.yaml")
     assert await programs("current") == [False] * 3

@@ -64,7 +64,7 @@ async def register(bus: Bus, service: str, port: int, **metadata: str) -> None:
 
 @asynccontextmanager
 async def refreshing(networks: tuple[str, ...]) -> AsyncIterator[Bus]:
-    """Members that tell programs in these networks."""
+    """Runs members that may send refresh requests to programs in these networks."""
     config = Settings().having(RefreshSettings(refresh_networks=networks))
     async with Bus() as bus, AsyncExitStack() as stack:
         for node in bus.nodes:

@@ -49,7 +49,7 @@ async def without_steps(stage):
     ],
 )
 def test_only_steps_from_before_a_lowering_are_stopped(writes, stops):
-    """Each write is a variant, its share, and those of its steps."""
+    """Each write is a variant, its share, and the shares of its scheduled steps."""
     versions = []
     for variant, percent, *later in map(str.split, writes.split(",")):
         steps = tuple(Step(percent=int(each), after_s=1) for each in later)

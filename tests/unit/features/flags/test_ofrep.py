@@ -129,7 +129,7 @@ async def test_all_flags_with_a_tag(stage: Stage) -> None:
     tag = found.headers["ETag"]
     same = await stage.evaluate(context=germany, node=1, If_None_Match=tag)
     assert (same.status, same.json, same.headers["ETag"]) == (304, None, tag)
-    # JavaScript's provider sends the tag back although the user has moved.
+    # JavaScript's provider sends the old ETag even if the user's context has changed.
     assert (await stage.evaluate(context={"country": "FR"}, If_None_Match=tag)).status == 200
     await stage.write("b")
     assert (await stage.evaluate(context=germany, If_None_Match=tag)).status == 200

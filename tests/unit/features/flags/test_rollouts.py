@@ -101,7 +101,7 @@ async def test_the_health_of_a_service_ends_a_rollout(stage: Stage) -> None:
     assert found["stopped"] == "service web has 1 healthy instances, less than 2"
     assert history(stage, "a") == [(50, False), (0, True)]
     assert history(stage, "other") == [(50, False)]
-    # Raising it again is of no use before the service has recovered.
+    # Raising the rollout again has no lasting effect before the service has recovered.
     await stage.ask("PATCH", "/api/v1/flags/a", {"rollout": {"percent": 20}})
     await stage.wait_rollout("a", 0)
     await register(stage, "2")
@@ -135,7 +135,7 @@ async def test_a_metric_ends_a_rollout(stage: Stage) -> None:
     reply = (await stage.ask("POST", path, {"sales": 9.5}, node=1)).json
     assert reply["stopped"] == "sales is 9.5, less than 10"
     assert (await stage.wait_rollout("a", 0))["stopped"] == reply["stopped"]
-    # It has ended already.
+    # The rollout has ended already.
     assert "stopped" not in (await stage.ask("POST", path, {"errors": 1})).json
     assert (await stage.ask("POST", "/api/v1/flags/b/metrics", {})).status == 404
     assert (await stage.ask("POST", path, {"errors": "x"})).status == 400

@@ -18,7 +18,7 @@ YEAR_S = 365 * 86_400
 
 
 async def test_a_step_is_taken_although_its_flag_is_stamped_in_the_future(tmp_path, monkeypatch):
-    # As before the upgrade is finalized.
+    # Simulate a cluster whose upgrade is not finalized, so that its time can't be set back.
     monkeypatch.setattr("coordinator.state.stamp_time.SET_BACK_VERSION", 99)
     monkeypatch.setattr("coordinator.node.upkeep.time_correction.SET_BACK_VERSION", 99)
     async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:

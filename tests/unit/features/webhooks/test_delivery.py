@@ -129,7 +129,7 @@ async def test_an_idle_webhook_survives_the_deletion_of_history(
         for number in range(100):
             revision = await stage.put("/other", str(number))
         await stage.propose(Compact(revision))
-        # Its progress is saved although nothing was delivered.
+        # The webhook's progress is saved although nothing was delivered.
         async with asyncio.timeout(10):
             while (await stage.show(id))["revision"] < revision:
                 await idle(0.05)

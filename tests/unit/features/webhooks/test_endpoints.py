@@ -116,5 +116,5 @@ async def test_users_only_see_their_own(stage: Stage, target: Target) -> None:
     page = await stage.audit.search(Query(user="ann"))
     events = [entry.event for entry in page.entries if entry.event.kind == CHANGE]
     assert [event.action for event in events] == ["create webhook", "delete webhook"]
-    # The rest of a URL may be secret.
+    # Only host and port are logged, because the rest of a URL may be secret.
     assert dict(events[0].details)["target"] == f"127.0.0.1:{target.port}"

@@ -28,7 +28,7 @@ def get_news(consul: Consul) -> None:
 
 
 async def hold_lock(consul: Consul, **wanted: object) -> str:
-    """Returns the session."""
+    """Acquires a lock, and returns the id of its session."""
     assert (await consul.put("agent/service/register", SERVICE)).status == 200
     session = json.loads((await consul.put("session/create", wanted)).body)["ID"]
     assert (await consul.put(f"kv/l/lock?acquire={session}")).body == b"true"

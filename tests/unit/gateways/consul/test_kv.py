@@ -199,7 +199,7 @@ async def test_very_long_lists_are_sent_while_they_are_encoded(consul, monkeypat
         ("PUT", "txn", steps(("get-tree", "many"))),
     ]
     whole = [(await consul.ask(*request)).json for request in requests]
-    await consul.change(AddUser("ann"))  # It drops the kept answer.
+    await consul.change(AddUser("ann"))  # This invalidates the cached answer.
     monkeypatch.setattr(blocking, "WHOLE_SIZE_BYTES_MAX", 500_000)
     for request, expected in zip(requests * 2, whole * 2, strict=True):
         reply = await consul.ask(*request)

@@ -53,7 +53,7 @@ def signed(key=KEY, algorithm="ES256", **changes):
 
 @pytest.fixture
 async def consul(monkeypatch):
-    """With the method and its rule. Jobs run in this process, which is quicker."""
+    """A member with the auth method and its binding rule. Worker jobs run in this process, which is quicker."""
 
     async def run(self, user, function, *arguments, limit_s):
         return function(*arguments)

@@ -13,7 +13,7 @@ TEMPLATE = {"Type": "name_prefix_match"}
 
 @pytest.fixture
 async def fleet(consul):
-    """Three nodes with an instance each; the last number of an address is that of its node."""
+    """Registers three nodes with one instance each. Each address ends with the number of its node."""
     for number, status in enumerate(("passing", "warning", "critical"), 1):
         service = {"Service": "web", "Tags": [f"V{number % 2}"], "Meta": {"n": str(number)}}
         node = {"Node": f"n{number}", "Address": f"10.0.0.{number}", "Service": service}

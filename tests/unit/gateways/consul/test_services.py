@@ -22,7 +22,7 @@ WEB = {"Name": "web", "Port": 80}
 
 @pytest.fixture
 async def consul():
-    """Behind a proxy, and without the gateway that would run checks."""
+    """A member that trusts the test as its proxy, and lacks the gateway that would run checks."""
     async with serving(consul_proxies=("127.0.0.1/32",)) as consul:
         yield consul
 
@@ -243,7 +243,7 @@ async def test_filters_have_limits(consul):
         ("Service.Meta.a matches `(x{999}){999}`", 500),
         ("(" * 99 + "Service.Port == 80" + ")" * 99, 500),
     ):
-        # The second request gets the answer that the first has left.
+        # The second request gets the cached answer of the first.
         for _ in range(2):
             query = "".join(f"%{byte:02x}" for byte in expression.encode())
             answer = await consul.get(f"health/service/web?filter={query}")
@@ -251,7 +251,7 @@ async def test_filters_have_limits(consul):
 
 
 async def test_the_definition_of_a_check_is_flat(consul):
-    """Levels would multiply the size of every reply with `pretty`."""
+    """Nesting would multiply the size of every reply with `pretty`."""
     flat = {"HTTP": "a", "Header": {"A": ["b"]}, "Interval": 5, "TLSSkipVerify": False, "B": None}
     for definition, status in ((flat, 200), ({"a": [[[]]]}, 400)):
         body = {"Node": "n", "Address": "a", "Check": {"Name": "c", "Definition": definition}}

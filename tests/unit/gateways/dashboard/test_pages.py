@@ -75,7 +75,7 @@ async def test_known_files_are_not_sent_again(client):
         assert response.headers["Cache-Control"] == "no-cache"
     async with client.get("/", headers={"If-None-Match": tag}) as response:
         assert (response.status, await response.read()) == (304, b"")
-        # A browser replaces the policy that it has by the one of this response.
+        # A browser replaces its cached policy with the policy of this response.
         assert "connect-src" in response.headers["Content-Security-Policy"]
     async with client.get("/", headers={"If-None-Match": '"other"'}) as response:
         assert response.status == 200

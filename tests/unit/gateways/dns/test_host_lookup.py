@@ -23,7 +23,7 @@ KNOWN = {
 
 @pytest.fixture(autouse=True)
 def slow(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
-    """Resolves the names in KNOWN. One more is only found after the event is set."""
+    """Resolves the names in KNOWN. One further name is only found after the event is set."""
     answer = threading.Event()
 
     def look_up(host: str, port: int, flags: int = 0) -> list[Address]:

@@ -95,7 +95,7 @@ def test_transactions_are_decided_first() -> None:
 
 def test_nested_transactions_have_the_depth_limit_of_the_state_machine() -> None:
     assert not nests_too_deep(Converter(Limits()).txn(nested(16)))
-    # Regardless of the settings.
+    # The depth limit applies regardless of the settings.
     with pytest.raises(EtcdError, match="too many operations"):
         Converter(Limits(txn_depth_max=99)).txn(nested(17))
 

@@ -61,7 +61,7 @@ def database(
 def versions(
     buckets: dict[bytes, list[tuple[bytes, bytes]]],
 ) -> list[tuple[int, int, bytes, bytes]]:
-    """Returns revision, position, key and value of each version. A deleted one has the value `t`."""
+    """Returns revision, position, key and value of each version. A tombstone has the value `t`."""
     found = []
     for name, content in buckets[b"key"]:
         revision, underscore, place = struct.unpack(">QcQ", name[:17])

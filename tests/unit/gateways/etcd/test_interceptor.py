@@ -40,7 +40,7 @@ async def test_a_call_that_requires_a_leader_fails_without_one(etcd: Etcd) -> No
 
 @pytest.fixture
 async def hosted() -> AsyncIterator[Etcd]:
-    """Serves the services as the host does, which ends streams."""
+    """Serves etcd's services through the gateway host, which is the part that ends streams."""
     async with Bus() as bus, Hosted(bus.nodes[1], *listed("etcd")) as hosted:
         etcd = Etcd(bus, Limits(), hosted.host.services)
         await etcd.server.start()
@@ -65,7 +65,7 @@ async def test_streams_outlast_an_election(hosted: Etcd) -> None:
 async def test_streams_end_on_a_stale_member(
     hosted: Etcd, behind: bool, wanting_error: str
 ) -> None:
-    """Only after "no leader" do clients give up instead of using another endpoint."""
+    """Clients give up only after the error "no leader". After other errors, they use another endpoint."""
     wanting, plain = Watch(hosted, **WANTS), Watch(hosted)
     for watch in (wanting, plain):
         await watch.create(b"a")

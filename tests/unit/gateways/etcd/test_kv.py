@@ -87,7 +87,7 @@ async def test_compaction_keeps_the_given_revision(etcd: Etcd) -> None:
     assert await etcd.refused(etcd.kv("Txn", inner(2))) == gone
     found = await etcd.kv("Txn", inner(3))
     assert found.responses[0].response_range.kvs[0].value == b"2"
-    # In a branch that is not executed, it causes no error.
+    # In a branch that is not executed, a compacted revision causes no error.
     other = pb.TxnRequest(failure=inner(2).success)
     assert (await etcd.kv("Txn", other)).succeeded
     await compact(4)
@@ -96,7 +96,7 @@ async def test_compaction_keeps_the_given_revision(etcd: Etcd) -> None:
 
 @pytest.mark.ci
 async def test_parallel_large_ranges_do_not_end_their_connection() -> None:
-    """Together, they exceed what a client may leave unread."""
+    """Together, the replies exceed what a client may leave unread."""
     async for etcd in serving(Limits(connection_unread_bytes_max=4_000_000)):
         for number in range(10):
             await etcd.put(b"a%d" % number, b"v" * 500_000)
@@ -187,7 +187,8 @@ async def test_a_transaction_that_is_too_deeply_nested_to_be_parsed(etcd: Etcd) 
     call = etcd.call("etcdserverpb.KV/Txn", EncodedMessage(deep), pb.TxnResponse)
     message = "etcdserver: too many operations in txn request"
     refusal = await etcd.refused(call)
-    if protobuf.__version__.startswith("6."):  # It does not say why it can't parse a message.
+    # This version does not say why it can't parse a message.
+    if protobuf.__version__.startswith("6."):
         malformed = etcd.call("etcdserverpb.KV/Txn", EncodedMessage(b"\xff"), pb.TxnResponse)
         assert refusal == await etcd.refused(malformed)
     else:

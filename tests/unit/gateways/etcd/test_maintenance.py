@@ -55,7 +55,7 @@ async def test_alarms_of_members(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) ->
 async def test_alarms_of_operators(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
     raising, clear = pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE
     setting = pb.AlarmRequest(action=raising, memberID=3, alarm=pb.NOSPACE)
-    # As if one member ran an earlier release. The leader would soon detect that this is not so.
+    # Simulate a member with an earlier release. Disable the leader's check, which would soon find the true version.
     monkeypatch.setattr(StateVersion, "check", lambda self, now: None)
     for node in etcd.bus.nodes:
         node.state._version = 1

@@ -17,7 +17,7 @@ ALL = get(b"a", b"b")
 
 @pytest.fixture
 async def filled() -> AsyncIterator[Etcd]:
-    """A member with five keys of 1 MB, of which a reply takes seven."""
+    """A member with five keys of 1 MB. A reply has room for seven such keys."""
     async for etcd in serving(Limits(etcd_reply_size_bytes_max=7_500_000)):
         for name in NAMES:
             await etcd.put(name, bytes(1_000_000))

@@ -11,7 +11,7 @@ from tests.unit.gateways.etcd.conftest import Etcd
 
 
 async def grow(etcd: Etcd, count: int) -> None:
-    """Each key takes 9,051 bytes of the 400,000 of a reply."""
+    """Writes keys. Each takes 9,051 of the 400,000 bytes that a reply may have."""
     for number in range(count):
         await etcd.put(b"a%02d" % number, bytes(9_000))
 

@@ -89,18 +89,21 @@ PATTERNS = ("*", "a*", "?", "[ab]", "[^a]*", "\\a", "a[", "")
 
 
 def flat(reply: Any) -> Any:
-    """Returns a reply; a message as a tuple, as both servers may send it before or after a reply."""
+    """Returns a reply unchanged, and a push message as a tuple.
+
+    Either server may send a push message before or after a reply.
+    """
     return tuple(reply) if isinstance(reply, Push) else reply
 
 
 async def both(ours: Talk, theirs: Talk, request: str, count: int = 1) -> None:
-    """Sends a line to both, and compares the replies, in any order if there are several."""
+    """Sends a line to both servers, and compares the replies, in any order if there are several."""
     found = []
     for talk in (ours, theirs):
         talk.writer.write(request.encode() + b"\r\n")
         found.append([flat(await talk.read()) for _ in range(count)])
     if request.endswith("UNSUBSCRIBE"):
-        # Redis ends the subscriptions in any order, so the numbers that are left belong to other names.
+        # Redis ends subscriptions in any order, so the remaining counts may be paired with different channel names.
         found = [[sorted(map(repr, part)) for part in zip(*each, strict=True)] for each in found]
     mine, real = (sorted(each, key=repr) for each in found)
     assert mine == real, request

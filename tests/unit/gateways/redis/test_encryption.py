@@ -38,7 +38,7 @@ async def test_clients_need_a_certificate(tmp_path: Path) -> None:
     await server.start()
 
     async def ping(context: ssl.SSLContext | None) -> bytes:
-        """Returns the reply; empty if the connection is refused."""
+        """Returns the reply, or empty bytes if the connection is refused."""
         try:
             async with asyncio.timeout(WAIT_S):
                 reader, writer = await asyncio.open_connection("127.0.0.1", redis, ssl=context)

@@ -147,7 +147,7 @@ async def test_a_request_that_waits_ends_with_the_rights_of_its_user(rest: Rest,
 async def test_an_export_ends_with_the_token_of_its_user(rest: Rest) -> None:
     await with_users(rest)
     token = f"Bearer {tokens.issue(rest.node.state.accounts, 'ann', 60_000)}"
-    # More than the buffers of both sides hold.
+    # Write more than the buffers of both sides hold.
     for number in range(30):
         written = await rest.put(f"/keys/a/{number}", bytes(1_000_000), Authorization=token)
         assert written.status == 201

@@ -51,7 +51,7 @@ async def test_the_events_of_a_call(rest: Rest) -> None:
         assert await events.next() == ("state", drained.json | {"state": "draining", "note": "why"})
         await rest.put(PATH, BODY)
         assert (await events.next())[0] == "replaced"
-        # The first request removes the successor, and the second one this run.
+        # The first request removes the successor, and the second request removes this run.
         for kind in ("registered", "removed"):
             await rest.ask("DELETE", PATH)
             assert (await events.next())[0] == kind
@@ -147,7 +147,7 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
 )
 async def test_an_invalid_request_leaves_nothing(rest: Rest, fields, word) -> None:
     reply = await rest.ask("POST", f"{PATH}/hold", BODY | fields)
-    # After any other status, the loop of a client calls the next node, for ever.
+    # With any status but 400, a client's retry loop would keep trying the next node forever.
     assert reply.status == 400 and word in reply.body.decode()
     assert rest.node.state.session_count == 0
 
@@ -182,7 +182,7 @@ async def test_a_node_without_a_leader_sends_programs_on(rest: Rest) -> None:
     async with held(rest, ttl_s=0.5) as events:
         await events.next()
         rest.bus.elect(None)
-        # Streams of other kinds still go on at this age.
+        # At this staleness, streams of other kinds still continue.
         rest.bus.make_stale(2, age_s=rest.node.freshness.limit_s)
         new = await rest.ask("POST", "/services/web/b/hold", BODY)
         assert (new.status, new.reason) == (503, "NO_LEADER")

@@ -52,7 +52,7 @@ async def test_a_drain_covers_all_interfaces_and_can_be_repeated(teams):
     await teams.put("root", "/services/native/instances/1", {"address": HERE, "port": 80})
     await register_with_consul(teams, "container", "Web1", HERE, "172.17.0.2")
     await teams.do("root", "PUT", "/v1/agent/service/register", {"Name": "agentless"})
-    # Registered from this machine, for another one.
+    # This service is registered from this machine, but runs on another.
     await teams.do("root", "PUT", "/v1/agent/service/register", {"Name": "far", "Address": THERE})
     eureka = eureka_instance("EUREKA", "1", HERE, hostName="web1.internal")
     await teams.do("root", "POST", "/eureka/apps/EUREKA", eureka)

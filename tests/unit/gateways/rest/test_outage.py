@@ -34,7 +34,7 @@ async def test_only_reads_that_allow_it_get_the_last_known_state(rest: Rest, mon
     assert "X-Coordinator-Stale" not in (await rest.get(path, **STALE)).headers
     assert (await rest.get("/cluster")).json["outage"] is None
     rest.bus.elect(None)
-    # It may arrive before the node knows that no election follows.
+    # The request may arrive before the node knows that no election follows.
     found = await rest.get(path, **STALE)
     assert (found.body, found.headers["X-Coordinator-Stale"]) == (b"a: 1", "yes")
     assert (await rest.get("/cluster")).json["outage"]["age_s"] >= 0

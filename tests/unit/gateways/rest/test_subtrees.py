@@ -46,7 +46,7 @@ async def test_copy_and_rename(rest: Rest) -> None:
     revision = rest.node.state.revision
     assert (await copy(rest, "/a/", "/b/c/")).json == {"revision": revision + 1, "keys": 6}
     assert keys_of(rest, b"/b/c/") == {b"/b/c" + k[2:]: v for k, v in ODD.items()}
-    # Also to a place below the old one.
+    # A subtree can also be moved to a place inside itself.
     assert (await copy(rest, "/a/", "/a/x/", move=True)).status == 200
     assert keys_of(rest, b"/a") == {b"/a/x" + k[2:]: v for k, v in ODD.items()}
     assert (await copy(rest, "/b/c/empty", "/one", move=True)).json["keys"] == 1
@@ -121,7 +121,7 @@ async def test_an_invalid_import_changes_nothing(small: Rest) -> None:
     ):
         refused = await small.ask("POST", "/import?prefix=/a/", body)
         assert refused.status == status and refused.json["error"].startswith(reported)
-    # Otherwise, an incomplete export would delete the rest.
+    # An incomplete export is refused, because `replace` would delete the keys that it lacks.
     refused = await small.ask("POST", "/import?prefix=/a/&replace=1", good)
     assert refused.json["error"].startswith("the last line: should be")
     assert small.node.state.revision == 1

@@ -123,7 +123,7 @@ async def test_sessions_and_locks_of_others(team: Users) -> None:
     assert (await team.get("ann", "/sessions"))["sessions"] == []
     for path in ("/locks", f"/locks?session={id}"):
         assert [each["name"] for each in (await team.get("ann", path))["locks"]] == ["open"]
-    # Looking is no attempt.
+    # Listing does not count as a denied attempt, so the audit log stays empty.
     assert (await team.get("root", "/audit"))["entries"] == []
     other = await team.session("root", "/a/2")
     for session, may in ((id, False), (other, True)):

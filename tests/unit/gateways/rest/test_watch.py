@@ -107,7 +107,7 @@ async def test_a_client_that_reads_nothing_is_disconnected(tmp_path: Path) -> No
             silent.sendall(b"GET /api/v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
             async with rest.events("/watch?value_limit=1") as reading:
                 await reading.next()
-                # More than the buffers of the connection hold.
+                # Write more than the buffers of the connection hold.
                 for number in range(30):
                     await rest.put(f"/keys/{number}", b"x" * 500_000)
                 await until(lambda: rest.node.watch_count <= 2)

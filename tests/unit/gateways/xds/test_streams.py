@@ -152,7 +152,7 @@ async def test_zones_and_weights(stage, zone, expected):
 
 
 async def test_a_new_run_at_the_same_address_is_another_endpoint(stage):
-    """Otherwise grpcio goes on waiting before it connects again, as it did for the dead run."""
+    """If the endpoint were the same, grpcio would keep the reconnect backoff that it built up for the dead run."""
     await stage.add("a", 1)
     stream = stage.stream()
     await stream.ask("a")
@@ -379,7 +379,7 @@ async def test_a_cut_off_node_keeps_no_client(outage, monkeypatch, agent, code):
 
 
 async def waiting(stream):
-    """Returns the targets whose calls wait, by the next response, which must have the clusters."""
+    """Reads the next response, which must have the clusters, and returns the targets whose calls wait."""
     clusters = await stream.next(CLUSTER)
     return {name for name, cluster in clusters.items() if any(fields(cluster, 3, 2))}
 

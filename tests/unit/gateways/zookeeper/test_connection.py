@@ -174,7 +174,7 @@ async def test_a_connection_without_a_greeting_is_closed():
 
 @pytest.fixture
 async def many_children(members, monkeypatch):
-    """/a has many children, of each kind. Returns two events: a listing sets the first, and waits for the second."""
+    """Gives /a many children of each kind. Returns two events: a listing sets the first, and waits for the second."""
     monkeypatch.setattr(reads, "CHILDREN_AT_ONCE", 2)
     talk, paused, going = await members.connect(), asyncio.Event(), asyncio.Event()
     await talk.do(*map(create, (b"/a", b"/a/b", b"/a/b/c", b"/a/b-")))

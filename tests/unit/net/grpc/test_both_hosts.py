@@ -48,7 +48,7 @@ class Both:
         self.echoings: dict[str, Echoing] = {}
 
     async def unary(self, path: str, message: bytes, **options: Any) -> Any:
-        """Returns the outcome of a call on both: code, message, reply, trailers."""
+        """Returns the outcome of a call on both servers: code, message, reply, trailers."""
         found = [
             await self._unary(channel, path, message, **options)
             for channel in self.channels.values()
@@ -67,7 +67,7 @@ class Both:
         return await ending(call, reply)
 
     async def stream(self, path: str, *messages: bytes, **options: Any) -> Any:
-        """Returns the outcome of a stream on both."""
+        """Returns the outcome of a stream on both servers."""
         found = []
         for channel in self.channels.values():
             call: Any = channel.stream_stream(path, raw, raw)(**options)

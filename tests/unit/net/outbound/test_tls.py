@@ -1,4 +1,4 @@
-"""Which servers a node trusts does not depend on its version of Python."""
+"""A node trusts the same servers under every version of Python."""
 
 import ssl
 

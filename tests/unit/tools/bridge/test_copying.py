@@ -74,7 +74,7 @@ class Memory(Registry):
 
 
 class Reviving(Memory):
-    """As Consul does, it lists an expired copy as down, and a renewal brings it back."""
+    """A registry that lists an expired copy as down, and revives it on renewal, as Consul does."""
 
     def all(self) -> list[Instance]:
         copies = (
@@ -95,7 +95,7 @@ class Reviving(Memory):
 
 @contextlib.asynccontextmanager
 async def running(theirs: Memory, ours: Memory):
-    """Yields the lines that a bridge says; at the end, what it left undone is added."""
+    """Yields a list of the lines that a bridge prints. At the end, the bridge's unfinished work is appended."""
     said, stop = [], asyncio.Event()
     task = asyncio.create_task(bridge(theirs, ours, TTL_S, said.append, stop))
     try:
@@ -161,7 +161,7 @@ async def test_a_removed_copy_does_not_return_during_an_outage(trouble: str) -> 
     theirs, ours = Memory("old", "a", "b"), Memory(OURS)
     async with running(theirs, ours):
         theirs.trouble = trouble
-        # As another bridge does that can still read the source.
+        # Remove the copy, as another bridge would that can still read the source.
         await ours.remove(ours.all()[0])
         await asyncio.sleep(3 * TTL_S)
         assert (ours.writes, ours.services()) == (2, ["b"])

@@ -64,7 +64,7 @@ async def members(monkeypatch):
 
 @contextlib.asynccontextmanager
 async def running(kind, theirs: Member, ours: Member):
-    """Yields the lines that a bridge says. The first address of each side is one without a server."""
+    """Yields the lines that a bridge prints. No server listens at the first address of each side."""
     said, stop = [], asyncio.Event()
     one, other = (
         Servers([Server(f"http://{NOWHERE}", {}), Server(each.urls[kind], {})], None)
@@ -286,7 +286,7 @@ async def test_a_service_that_cannot_be_read_does_not_hide_the_others(members, s
 
 
 class Canned(Servers):
-    """A real Eureka with one document, which refuses the application ODD."""
+    """Imitates a real Eureka that serves one document and refuses the application ODD."""
 
     def __init__(self, document) -> None:
         self.document, self.deleted = document, []

@@ -43,7 +43,7 @@ def copy(opener, ours: str, theirs: str, stop=None, importing=True, **given):
 
 @contextlib.asynccontextmanager
 async def following(opener, ours: str, theirs: str):
-    """Yields a list, which gets whether the copy is complete, and the results."""
+    """Runs a continuous copy. Yields a list that finally receives the return values of `copy`."""
     stop, outcome = threading.Event(), []
     task = asyncio.create_task(to_thread(copy, opener, ours, theirs, stop))
     try:

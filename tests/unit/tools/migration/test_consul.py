@@ -52,7 +52,7 @@ def test_rules_that_may_hide_keys_in_a_form_that_is_not_understood(other: str) -
 
 
 class Canned(Api):
-    """Answers with documents or statuses by path, and with 403 for others."""
+    """A fake API that returns a prepared document or status for each known path, and 403 for other paths."""
 
     def __init__(self, answers) -> None:
         super().__init__("it", [], None, "")

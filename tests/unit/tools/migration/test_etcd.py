@@ -24,7 +24,10 @@ from tests.unit.tools.migration.conftest import Lines
 
 
 async def copy(stores, prefix=b"", stop=None, before=None, **options) -> list[str]:
-    """`before`: the name of a method of `Stores`, and a coroutine that runs before its first call."""
+    """Runs a copy.
+
+    `before` pairs the name of a method of `Stores` with a coroutine that runs before that method's first call.
+    """
     loop, told = asyncio.get_running_loop(), Lines()
     one, other = Store("source", [stores[0].address]), Store("target", [stores[1].address])
     with contextlib.closing(Stores(one, other, prefix, importing=True)) as both:
@@ -210,7 +213,7 @@ async def test_settings_that_are_too_small_are_named(stores, dry_run) -> None:
     one, other = stores
     await one.put(b"k" * 101)
     await one.put(b"large", bytes(6000))
-    # A page of these exceeds the target's limit for replies.
+    # A page of these keys exceeds the target's limit for replies.
     for key in (b"a", b"b", b"c"):
         await one.put(key, bytes(4000))
     lines = await copy(stores, dry_run=dry_run)

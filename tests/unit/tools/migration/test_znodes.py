@@ -25,7 +25,7 @@ def restore(port: int) -> None:
     with connected("it", [f"127.0.0.1:{port}"], None, [(IMPORT_SCHEME, "")]) as target:
         restorer = Restorer(target)
         largest = bytes(LIMIT - 20 - len("/a"))
-        # What ZooKeeper shows after 1,200,000,000 children.
+        # ZooKeeper shows this overflowed number after 1,200,000,000 children.
         wanted = znode(largest, 2_400_000_000 - (1 << 32))
         assert list(restorer.write([("/a", wanted)])) == [None]
         (found,) = target.read(["/a"])

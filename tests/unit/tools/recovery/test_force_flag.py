@@ -42,7 +42,7 @@ def start_without_flag(folder):
 
 
 def empty_mount_point(folder):
-    """The parent folder keeps nothing, as in a container."""
+    """Empties a data folder and the hidden files of its parent, which a container would not keep either."""
     for file in (*folder.glob("[!.]*"), *folder.parent.glob(".*")):
         file.unlink()
 

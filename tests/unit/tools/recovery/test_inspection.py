@@ -44,7 +44,7 @@ def test_a_good_folder_is_described(folder: Path) -> None:
 
 
 def test_the_term_of_the_last_entry_is_reported(tmp_path):
-    # A member may have voted in later terms without having an entry of them.
+    # A member may have voted in later terms without having an entry from those terms.
     write_member(LocalDisk(tmp_path), term=TERM + 3)
     report = inspect(tmp_path)
     assert (report.journal.term, report.journal.last_term) == (TERM + 3, TERM)

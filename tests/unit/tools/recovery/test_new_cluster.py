@@ -30,7 +30,7 @@ CLUSTER = tuple(Member(f"m{i}", f"127.0.0.1:{8000 + i}") for i in (1, 2, 3))
 BUMP = 1_000
 CLOCK_US = 1_800_000_000_000_000
 FIRST = 6 * 10**12
-"""The revision of a cluster that begins at that time."""
+"""The revision of a cluster that begins at the time `CLOCK_US`."""
 
 
 @pytest.fixture

@@ -51,7 +51,10 @@ def write_folder(
     contents: list[bytes] | None = None,
     key: int = 9,
 ) -> Path:
-    """Each entry has its own frame. `snapshot_of`: the index up to which the journal is replaced."""
+    """Writes a data folder in which each entry has its own frame.
+
+    A snapshot replaces the journal up to the index `snapshot_of`.
+    """
     contents = contents or entries(KEYS)
     settings = EngineSettings("n1", PEERS[:members], key, path, "", journal_size_bytes_max=1)
     storage = Storage(settings)

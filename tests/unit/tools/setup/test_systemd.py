@@ -31,7 +31,10 @@ from tests.unit.tools.recovery.stage import write_snapshot
 
 
 class Machine:
-    """Has n1 installed, with data. `down`: the members that are; `learners`: those that don't vote."""
+    """A machine with n1 installed, including its data.
+
+    `down` names the members that are down, and `learners` names the members that don't vote.
+    """
 
     def __init__(self, top, patch):
         self.top, self.calls, self.starts, self.running = top, [], True, False

@@ -78,7 +78,7 @@ async def test_a_stopped_server_fails_only_calls_in_flight(
     await aio_wait_ready(channel, 2)
     await aio_servers[0].stop()
     say = channel.unary_unary(SAY)
-    # The view still contains it.
+    # The view still contains the stopped server.
     assert [await say(b"", timeout=WAIT_S) for _ in range(50)] == [b"b"] * 50
     count = channel.unary_stream(f"/{SERVICE}/Count")
     assert [await responses(count(b"1")) for _ in range(10)] == [b"b0"] * 10

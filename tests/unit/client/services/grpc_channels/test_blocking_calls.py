@@ -70,7 +70,7 @@ def test_a_stopped_server_fails_only_calls_in_flight(
     wait_ready(channel, 2)
     say = channel.unary_unary(SAY)
     servers[0].stop()
-    # The view still contains it.
+    # The view still contains the stopped server.
     assert [say(b"", timeout=WAIT_S) for _ in range(50)] == [b"b"] * 50
     count = channel.unary_stream(f"/{SERVICE}/Count")
     assert [b"".join(count(b"1")) for _ in range(10)] == [b"b0"] * 10
@@ -201,7 +201,7 @@ def test_a_canceled_stream_is_not_retried(
     stream: Any = channel.unary_stream(f"/{SERVICE}/Count")(b"1")
 
     def cancel_then_ask(pick: Pick, deadline_s: float | None) -> Any:
-        # As another thread could do at this moment.
+        # Cancel the stream, as another thread could do at this moment.
         stream.cancel()
         return is_lost(pick, deadline_s)
 

@@ -44,7 +44,7 @@ async def test_a_burst_of_calls_is_served_in_short_turns_and_in_full(
                 calls = (client.call(ECHO, framed(put(key))) for key in keys)
                 replies = await asyncio.gather(*calls)
                 assert all(r.messages[0].endswith(k) for r, k in zip(replies, keys, strict=True))
-    # uvloop may run two rounds of callbacks between two of those that measure.
+    # uvloop may run two rounds of callbacks between two measurements.
     assert max(turns_s) <= 3 * (TURN_S + PIECE_S)
 
 

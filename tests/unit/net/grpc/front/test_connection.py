@@ -368,7 +368,7 @@ async def test_a_call_ends_at_its_deadline() -> None:
         await until(lambda: echoing.cancelled == 2)
         fields = call_fields(ECHO, [("grpc-timeout", "0n")])
         assert (await client.call(ECHO, framed(put(b"")), fields=fields)).status == "4"
-        # Also before any part of the message was received.
+        # The deadline also applies before any part of the message was received.
         stream_id = client.open(call_fields(ECHO, [("grpc-timeout", "50m")]))
         assert (await client.ended(stream_id)).status == "4"
 
@@ -382,7 +382,7 @@ async def test_a_reset_cancels_the_call() -> None:
             await until(lambda: echoing.begun > echoing.ended)
             client.reset(stream_id)
             await until(lambda b=before: echoing.cancelled == b + 1)
-        # Before any message was received, and after one was answered.
+        # Reset one call before any message was received, and another after a message was answered.
         stream_id = client.open(call_fields(ECHO))
         client.reset(stream_id)
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
@@ -462,7 +462,7 @@ async def test_a_stream_with_a_closed_window_waits_while_others_continue() -> No
         stream_id = client.open(call_fields(FEED))
         client.send(stream_id, framed(put(b"300 10000")))
         sent = await settled(echoing)
-        # The client's window, the limit, and one more message.
+        # The bound is the sum of the client's window, the limit of unsent bytes, and one more message.
         assert sent * 10_000 <= 65_535 + connection.UNSENT_BYTES_MAX + 20_000
         client.h2.increment_flow_control_window(1_000_000)
         client.flush()
@@ -561,7 +561,7 @@ async def test_a_client_that_reads_late_gets_all_messages() -> None:
 async def test_reading_continues_without_the_address_of_another_client(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """asyncio calls a connection in the context in which its reading was resumed last."""
+    """asyncio runs a connection's callbacks in the context from which its reading was last resumed."""
     async with serving() as (host, _, port), connected(port) as client:
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
         (served,) = host._state.connections  # type: ignore[union-attr]  # a front server
@@ -582,7 +582,7 @@ async def test_reading_continues_without_the_address_of_another_client(
 async def test_a_client_that_never_reads_its_replies_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, unread_max: int, stall_ms: int
 ) -> None:
-    """At once if four times the limit is unread, otherwise after a while."""
+    """The client is disconnected at once if four times the limit is unread, otherwise after a while."""
     monkeypatch.setattr(server, "CHECK_INTERVAL_S", 0.05)
     limits = Limits(connection_unread_bytes_max=unread_max)
     timing = Timing(client_stall_ms=stall_ms)
@@ -598,7 +598,7 @@ async def test_a_client_that_never_reads_its_replies_is_disconnected(
 @pytest.mark.ci
 @pytest.mark.parametrize("path", [LARGE, BIG])
 async def test_replies_wait_until_the_client_has_read_earlier_ones(path: str) -> None:
-    """All of them together would end the connection."""
+    """Sending all replies at once would exceed the limit of unread bytes, and end the connection."""
     size = 5_000_000
     limits = Limits(connection_unread_bytes_max=4_000_000)
     async with serving(limits=limits) as (front, echoing, port), connected(port) as client:

@@ -120,7 +120,10 @@ class Site:
 async def visiting(
     *, connections_max: int = 100, **options: Any
 ) -> AsyncIterator[tuple[RawClient, Site, FrontServer]]:
-    """Yields a client, the HTTP server behind the gRPC server, and the latter. `options` are of client or server."""
+    """Yields a client, an HTTP server, and the gRPC server in front of it.
+
+    `options` configure the client or the server.
+    """
     listener = HttpListener(10_000_000, connections_max, 5.0)
     site = Site()
     site.register(listener)
@@ -189,7 +192,7 @@ async def test_large_requests(extra: tuple[tuple[str, str], ...]) -> None:
         stream_id = client.open(asking("/count", "POST", *extra))
         left = 3_000_000
         while left:
-            # In pieces, as flow control allows.
+            # Send in pieces, as flow control allows.
             await until(lambda: client.h2.local_flow_control_window(stream_id))
             size = min(left, 16_384, client.h2.local_flow_control_window(stream_id))
             left -= size
@@ -253,7 +256,7 @@ async def test_the_window_of_a_request_stays_closed_until_its_content_is_read() 
         while (window := client.h2.local_flow_control_window(stream_id)) and size < 2_000_000:
             size += min(window, 16_384)
             client.send(stream_id, bytes(min(window, 16_384)))
-            # The response comes after everything that the server does about the content.
+            # Once this request is answered, the server has also processed all content that was sent before it.
             await ask(client, asking("/tell"))
         assert 1_000_000 < size < 2_000_000
         site.go_on.set()

@@ -46,7 +46,7 @@ def test_a_client_that_reads_slowly_stays_connected() -> None:
 
 def test_a_client_that_reads_nothing_of_a_large_backlog_is_disconnected() -> None:
     monitor = LivenessMonitor(LIMITS, TIMING, 0.0)
-    monitor.heard_at = 1e9  # It keeps sending.
+    monitor.heard_at = 1e9  # The client keeps sending.
     assert look(monitor, 10, 1_001) is Verdict.FINE
     assert look(monitor, 29, 1_500) is Verdict.FINE
     assert look(monitor, 31, 1_500) is Verdict.STALLED

@@ -256,7 +256,7 @@ def test_connections_that_are_accepted_as_it_stops_are_closed(
                     assert await asyncio.get_running_loop().sock_recv(client, 1) == b""
         assert front.statistics.connections_open == 0
 
-    gc.disable()  # It would close connections that were lost.
+    gc.disable()  # The garbage collector would close leaked connections, and hide the leak.
     try:
         with asyncio.Runner(loop_factory=new_loop) as runner:
             for turns in range(5):
