@@ -12,13 +12,13 @@ from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
 
 PAGE_ENTRIES = 500
-"""A response ends after the part of the log in which this number is reached."""
+"""A call stops searching further parts of the log once it has found this many entries."""
 PARTS_MAX = 16
-"""Parts of the log that one call searches."""
+"""The maximum number of parts of the log that one call searches."""
 
 
 class AuditSearch:
-    """Searches the audit log of this member, a part at a time, between which other requests are served."""
+    """Searches this member's audit log one part at a time, so that other requests are served in between."""
 
     def __init__(self, node: UserNode, log: AuditLog) -> None:
         self._node = node
@@ -42,7 +42,7 @@ class AuditSearch:
 
 
 def entry_message(entry: Entry) -> pb.AuditEntry:
-    """Returns the message of an entry."""
+    """Converts an audit entry to its protobuf message."""
     event = entry.event
     selector = None
     if event.key is not None:

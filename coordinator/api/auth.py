@@ -40,11 +40,11 @@ from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
 
 PAGE_NAMES = 1000
-"""Names in one reply."""
+"""The maximum number of users, roles or tokens in one reply."""
 
 
 class AuthService:
-    """Logs users in, and lets those with the role root manage accounts."""
+    """Logs users in, and lets users with the role root manage accounts."""
 
     def __init__(self, node: UserNode, logins: Logins, audit: AuditLog) -> None:
         self._node = node

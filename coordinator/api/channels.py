@@ -109,22 +109,25 @@ class ChannelService:
 
 
 class _Subscription:
-    """One stream."""
+    """The state of one `Subscribe` stream."""
 
     def __init__(self, node: Node, stream: SubscribeStream) -> None:
         self._node = node
         self._stream = stream
         self._news = asyncio.Event()
         self._unconfirmed = 0
-        """Requests without a response so far."""
+        """The number of requests that have been carried out, but not yet confirmed to the client."""
         self._earlier_bytes: int | None = None
-        """While a request is carried out: the queued messages from before it. Later ones follow its confirmation."""
+        """The size of the unsent messages that were queued before the request in progress; None between requests.
+
+        Only these messages may be sent now. Later messages must follow the request's confirmation.
+        """
         self.subscriber: Subscriber = node.open_subscriber(
             self._news.set, cost=STREAM_COST, peer=stream.peer
         )
 
     def wake(self) -> None:
-        """Lets `write` look for something to do."""
+        """Wakes `write`, so that it checks for messages to send and for the end of the stream."""
         self._news.set()
 
     async def read(self) -> None:

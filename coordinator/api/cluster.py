@@ -119,7 +119,7 @@ class ClusterService:
     async def examine(
         self, call: Call, request: cluster_pb2.ExamineRequest
     ) -> cluster_pb2.ExamineResponse:
-        """Returns what all members say of themselves."""
+        """Returns the health reports of all members, for `coordctl doctor`."""
         left_s = deadline_of(call, self._node.timing) - asyncio.get_running_loop().time()
         found = await self._node.examine(min(EXAMINE_S, left_s / 2))
         found.foreign_keys = await self._catalog.foreign_keys()

@@ -31,12 +31,15 @@ from coordinator.state.view import with_prefix
 from coordinator_client.pb import common_pb2, kv_pb2
 
 READABLE_DEPTH = 50
-"""Levels of nested transactions that the protobuf library can parse. Each takes two of the 100 levels of a message."""
+"""The deepest nesting of transactions that the protobuf library can parse.
+
+The library allows 100 levels of messages, and each nested transaction takes two.
+"""
 INT64_MAX = (1 << 63) - 1
 NO_UPPER_END = b"\x00"
-"""As `range_end`: all keys from `key` on."""
+"""The value of `range_end` that selects all keys from `key` on."""
 
-# Quicker than `Operator(…)` and `Target[…]`.
+# These lookup tables are faster than `Operator(…)` and `Target[…]`.
 _OPERATORS: dict[int, Operator] = {operator.value: operator for operator in Operator}
 _TARGETS = {target.name.lower(): target for target in Target}
 
@@ -139,7 +142,8 @@ class Converter:
         return too_large(what, READABLE_DEPTH, self._depth_max)
 
     def _txn(self, request: kv_pb2.TxnRequest) -> Txn:
-        # Iterating over a repeated field ends with an IndexError, which takes longer than a slice.
+        # The repeated fields are sliced for speed: iterating over one directly ends with an IndexError, which is
+        # slower.
         return Txn(
             tuple(map(self._compare, request.compares[:])),
             tuple([self._op("success", op) for op in request.success[:]]),
@@ -190,7 +194,8 @@ def _refuse_request_id(field: str, present: bool) -> None:
 def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
     """Returns whether a transaction only compares, puts and deletes single keys, so that its size limits its work.
 
-    No branch may put a key twice: each value of a document is checked against each value of its schema.
+    It also returns False if a branch puts a key twice. Every value written to a document is validated against every
+    value written to its schema, so repeated puts would multiply the work.
     """
     for branch in (request.success, request.failure):
         keys = [op.put.key for op in branch if op.HasField("put")]

@@ -11,13 +11,19 @@ from coordinator.state.model import KeyValue
 from coordinator_client.pb import kv_pb2
 
 ENTRY_OVERHEAD_BYTES = 250
-"""Memory that an entry takes besides what is encoded."""
+"""The memory that a cache entry takes in addition to its encoded bytes."""
 REFERENCE_BYTES = 8
 RUN_KEYS = 64
-"""Keys that are encoded together in columns. All of them are encoded again when one has changed."""
+"""The usual length of a run: neighbouring keys that are encoded together in columns.
+
+If one key of a run changes, the whole run is encoded again.
+"""
 RUN_KEYS_MIN = 16
 RUN_KEYS_MAX = 128
-"""A run may be shorter or longer to end where another one begins. So when keys are added, later runs stay the same."""
+"""The bounds of a run's length.
+
+Within these bounds, a new run ends where a cached run begins, so that adding keys does not invalidate later runs.
+"""
 
 _KVS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["kvs"].number
 _COLUMNS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["columns"].number
@@ -29,8 +35,8 @@ class EncodedKeyCache:
     """Encoded versions of recently read keys, up to a total size.
 
     An entry is for one key, or for a run of neighbouring keys in columns. It is found by the `id` of its `KeyValue`, or
-    of the first one, which never changes. The entry holds a reference to the objects, so that no other object gets the
-    same `id`.
+    of the run's first `KeyValue`; these objects are immutable. The entry holds a reference to the objects, so that no
+    other object gets the same `id`.
 
     The cache has two halves: each entry that is used goes to the new half, and when that is full, the old half is
     dropped.
@@ -39,7 +45,7 @@ class EncodedKeyCache:
     def __init__(self, size_bytes_max: int) -> None:
         self._half_bytes_max = size_bytes_max // 2
         self._new: dict[int, tuple[Any, bytes]] = {}
-        """By `id` for a single key, and by `-id` for a run."""
+        """The recently used entries. A single key is stored under its `id`, and a run under its first key's `-id`."""
         self._old: dict[int, tuple[Any, bytes]] = {}
         self._new_bytes = 0
 
@@ -71,7 +77,7 @@ class EncodedKeyCache:
         return encoded
 
     def encode_other(self, item: ItemT, encode: Callable[[ItemT], bytes]) -> bytes:
-        """Returns the encoding of something else that never changes, such as an instance of a service."""
+        """Returns the cached encoding of any other immutable object, such as an instance of a service."""
         identity = id(item)
         entry = self._new.get(identity)
         if entry is None:

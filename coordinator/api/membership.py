@@ -16,7 +16,7 @@ from coordinator_client.pb import common_pb2
 
 
 def member_message(member: MemberStatus, lag: int | None = None) -> pb.Member:
-    """Returns the message of a member."""
+    """Converts the status of a member to its protobuf message."""
     return pb.Member(
         id=member.peer.id,
         name=member.peer.name,
@@ -66,7 +66,7 @@ class MembershipMethods:
         """Adds a learner under a new id."""
         _check_name(request.name)
         _check_address(request.peer_address)
-        # Always a new id, so that a removed member can't return under its old one.
+        # The id is always new, so that a removed member can't return under its old id.
         id = secrets.randbits(63) or 1
         change = AddLearner(id, request.name, request.peer_address)
         member = await self._change(call, change, id)
@@ -157,7 +157,7 @@ class MembershipMethods:
         )
 
     async def _change(self, call: Call, change: MemberChange, id: int) -> pb.Member:
-        """Makes a change; returns the member after it."""
+        """Changes the membership, and returns the member `id` as it is afterwards."""
         deadline = self._deadline(call)
         await self._node.change_members(change, force=False, deadline=deadline)
         # The change is committed, but this member may not have applied it yet.

@@ -57,7 +57,7 @@ CALLS = {
 """The methods that can be called, by the name of the field that holds the request and its reply."""
 
 _READS = ("range", "txn", "session_get")
-"""The calls whose refusal is final once their wait is over, so that it is never turned into a `StaleRefusal`.
+"""The kinds of calls that read. An error after their wait is final, and never becomes a `StaleRefusal`.
 
 Either the client asked for a local read, or a majority has confirmed that the state is current.
 """

@@ -55,6 +55,6 @@ class QuotaService:
         return pb.ListQuotasResponse(header=render.header(self._node), quotas=found)
 
     async def usage(self, call: Call, request: pb.UsageRequest) -> pb.UsageResponse:
-        """Returns who uses what."""
+        """Returns the resource usage of each user whom the caller may see."""
         found = [pb.UserUsage(**each._asdict()) async for each in self._node.quotas.usage()]
         return pb.UsageResponse(header=render.header(self._node, local=True), users=found)

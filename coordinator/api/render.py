@@ -27,18 +27,18 @@ from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
 
 _NONCE = struct.Struct("<BQ")
 _NONCE_TAG = 6 << 3 | 1
-"""Field 6 of a header, with 64 bits."""
+"""The protobuf tag of `ResponseHeader.nonce`: field 6, with the 64-bit wire type."""
 
 
 def learners(node: Node) -> common_pb2.Learners:
-    """Returns where clients should take their streams."""
+    """Returns the addresses of the learners, to which clients should move their streams."""
     return common_pb2.Learners(addresses=node.learner_client_addresses)
 
 
 def header(
     node: Node, revision: int | None = None, *, local: bool = False, nonce: int = 0
 ) -> common_pb2.ResponseHeader:
-    """Returns the header of a reply. `revision`: by default that of the store."""
+    """Returns the header of a reply. `revision` defaults to the store's current revision."""
     return common_pb2.ResponseHeader(
         cluster_id=node.state.cluster_id,
         member_id=node.member.id,
@@ -93,7 +93,7 @@ _NOT_SUCCEEDED = kv_pb2.TxnResponse()
 
 
 def key_value(kv: KeyValue) -> common_pb2.KeyValue:
-    """Returns the message of a key."""
+    """Converts a key to its protobuf message."""
     return common_pb2.KeyValue(
         key=kv.key,
         value=kv.value,
@@ -105,7 +105,7 @@ def key_value(kv: KeyValue) -> common_pb2.KeyValue:
 
 
 def key_columns(kvs: Sequence[KeyValue]) -> kv_pb2.KeyColumns:
-    """Returns the message of neighbouring keys."""
+    """Converts neighbouring keys to the column format."""
     return kv_pb2.KeyColumns(
         keys=[kv.key for kv in kvs],
         values=[kv.value for kv in kvs],
@@ -119,11 +119,11 @@ def key_columns(kvs: Sequence[KeyValue]) -> kv_pb2.KeyColumns:
 def range_response(
     result: RangeResult, header: common_pb2.ResponseHeader | None = None
 ) -> kv_pb2.RangeResponse:
-    """Returns the message of a range."""
+    """Converts the result of a range read to its response."""
     response = kv_pb2.RangeResponse(header=header, more=result.more, count=result.count)
     if result.children:
         response.children.extend(result.children)
-    # Created in place, as creating and copying a message takes twice as long.
+    # The keys' messages are created in place, because creating and then copying them takes twice as long.
     add = response.kvs.add
     for kv in result.kvs:
         add(
@@ -138,7 +138,7 @@ def range_response(
 
 
 def put_response(result: PutResult) -> kv_pb2.PutResponse:
-    """Returns the message of a put."""
+    """Converts the result of a put to its response."""
     prev = None if result.prev is None else key_value(result.prev)
     return kv_pb2.PutResponse(key=result.key, prev_kv=prev)
 
@@ -146,7 +146,7 @@ def put_response(result: PutResult) -> kv_pb2.PutResponse:
 def delete_response(
     result: DeleteResult, header: common_pb2.ResponseHeader | None = None
 ) -> kv_pb2.DeleteRangeResponse:
-    """Returns the message of a delete."""
+    """Converts the result of a delete to its response."""
     prevs = [key_value(kv) for kv in result.prevs]
     return kv_pb2.DeleteRangeResponse(header=header, deleted=result.deleted, prev_kvs=prevs)
 
@@ -154,7 +154,7 @@ def delete_response(
 def txn_response(
     result: TxnResult, header: common_pb2.ResponseHeader | None = None
 ) -> kv_pb2.TxnResponse:
-    """Returns the message of a transaction."""
+    """Converts the result of a transaction to its response."""
     responses = [_response_op(r) for r in result.responses]
     return kv_pb2.TxnResponse(header=header, succeeded=result.succeeded, responses=responses)
 
@@ -170,7 +170,7 @@ def _response_op(result: RangeResult | PutResult | DeleteResult | TxnResult) -> 
 
 
 def event(event: Event, revision: int, prev_kv: bool) -> common_pb2.Event:
-    """Returns the message of an event of `revision`."""
+    """Converts an event that happened at `revision` to its protobuf message."""
     prev = key_value(event.prev) if prev_kv and event.prev is not None else None
     if event.kv is not None:
         return common_pb2.Event(type=common_pb2.Event.PUT, kv=key_value(event.kv), prev_kv=prev)
@@ -185,7 +185,7 @@ def event(event: Event, revision: int, prev_kv: bool) -> common_pb2.Event:
 def event_batches(
     matched: MatchedBatch, prev_kv: bool, size_bytes_max: int
 ) -> list[common_pb2.EventBatch]:
-    """Returns the events of one revision as one batch, or as several partial ones of about this size."""
+    """Returns the events of one revision as one batch, or as several partial batches of about `size_bytes_max`."""
     revision = matched.revision
     author, time_ms = author_and_time(matched.stamp)
     parts = list(_parts((event(e, revision, prev_kv) for e in matched.events), size_bytes_max))
@@ -202,7 +202,7 @@ def event_batches(
 
 
 def key_version(kv: KeyValue, cause: Cause) -> kv_pb2.KeyVersion:
-    """Returns the message of a write, or of a delete, whose version is 0."""
+    """Converts a version of a key to its protobuf message. A `kv` with version 0 stands for a delete."""
     author, time_ms = author_and_time(kv.stamp)
     if kv.version:
         return kv_pb2.KeyVersion(kv=key_value(kv), author=author, time_ms=time_ms)
@@ -231,7 +231,7 @@ def _parts(
 
 
 def session(record: Session, key_count: int) -> session_pb2.SessionRecord:
-    """Returns the message of a session."""
+    """Converts a session to its protobuf message."""
     return session_pb2.SessionRecord(
         id=signed_id(record.id),
         ttl_ms=record.ttl_ms,

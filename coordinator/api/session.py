@@ -29,17 +29,17 @@ from coordinator.state.model import session_id
 from coordinator_client.pb import session_pb2
 
 BROKEN_AFTER_S = 0.05
-"""How long after the end of a stream the loss of its connection may be noticed."""
+"""How long to wait after a stream has ended, to learn whether a broken connection was the cause."""
 
 SWEEP_IDS = 100
-"""How many sessions of a stream are checked for their end with each request, beyond the number that it renews."""
+"""Each keep-alive request checks for ended sessions: as many as it renews, plus this number."""
 
 Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
-"""See `Subscribers.renewing`."""
+"""Records which sessions a connection is keeping alive; see `Subscribers.renewing`."""
 
 
 class _Renewed:
-    """The sessions of one stream of keep-alives. Its requests are mostly the same, and so are the results."""
+    """The sessions of one keep-alive stream. It caches the last results, because most requests repeat the last one."""
 
     __slots__ = (
         "_ids",
@@ -58,14 +58,14 @@ class _Renewed:
         self._spared_until: dict[int, float] = {}
         """When the TTL ends for each session that the leader renewed before this member had applied its opening."""
         self.attachments: dict[int, int] = {}
-        """The number of the stream, by session."""
+        """Maps each session to its attachment: the number by which the leader knows this stream for that session."""
         self._ids: tuple[int, ...] = ()
-        """Those of the last request, if all were alive."""
+        """The session ids of the last request if all those sessions were alive, and otherwise empty."""
         self._numbers: list[int] = []
         self._results = b""
 
     def numbers(self, ids: tuple[int, ...]) -> list[int]:
-        """Returns the number that each session has for this stream; 0: none."""
+        """Returns the attachment number of each session, or 0 for a session that is not attached to this stream."""
         return self._numbers if ids == self._ids else [self.attachments.get(i, 0) for i in ids]
 
     def repeats(self, ids: tuple[int, ...]) -> bool:
@@ -73,9 +73,9 @@ class _Renewed:
         return ids == self._ids
 
     def results(self, ids: tuple[int, ...], renewals: Sequence[Renewal]) -> bytes:
-        """Takes note of renewals; returns them as encoded fields of the response."""
+        """Records the renewals, and returns them as encoded fields of the response."""
         numbers = [each.attachment for each in renewals if each.ttl_ms]
-        # A session that has the id of an earlier one never has its number.
+        # Equal numbers imply equal results: a new session that reuses an id never gets the same attachment number.
         if ids == self._ids and numbers == self._numbers:
             return self._results
         response = session_pb2.SessionKeepAliveResponse()
@@ -103,7 +103,10 @@ class _Renewed:
         self._spared_until.pop(id, None)
 
     def sweep(self, count: int) -> None:
-        """Checks the next `count` sessions, and forgets the ended ones. Clients don't report those on the stream."""
+        """Checks the next `count` sessions, and forgets any that have ended.
+
+        The check is needed because clients don't report on the stream that a session has ended.
+        """
         if len(self.attachments) == len(self._ids):
             self._unswept.clear()  # The last request has renewed all sessions.
             return
@@ -185,7 +188,7 @@ class SessionService:
                 while (request := await stream.receive()) is not None:
                     await self._renew(stream, request, renewed, clock() - answered_at >= PERIODIC_S)
                     answered_at = clock()
-                    del request  # It would take memory until the next one arrives.
+                    del request  # Don't keep the request in memory while waiting for the next one.
             # A broken connection first looks like the end of the stream; only then is the call cancelled.
             await asyncio.sleep(BROKEN_AFTER_S)
         except asyncio.CancelledError as cancelled:
@@ -215,7 +218,10 @@ class SessionService:
         await stream.send(EncodedMessage(self._common_fields() + results))
 
     def _common_fields(self) -> bytes:
-        """Returns all but the results of a response. The streams that a round of keep-alives wakes share it."""
+        """Returns the encoded fields of a response other than its results.
+
+        They are cached for one iteration of the event loop, so all streams that are answered together share them.
+        """
         if not self._common:
             node = self._node
             self._common = session_pb2.SessionKeepAliveResponse(
@@ -227,7 +233,7 @@ class SessionService:
         return self._common
 
     def _check_count(self, ids: tuple[int, ...], renewed: _Renewed) -> None:
-        """Raises RequestError if a stream would have too many sessions with these."""
+        """Raises RequestError if adding `ids` would give the stream too many sessions."""
         node, attachments = self._node, renewed.attachments
         ids_max = node.limits.keep_alive_ids_max
         if len(attachments) + len(ids) > ids_max:

@@ -14,9 +14,9 @@ from coordinator_client.pb import kv_pb2
 
 PAGE_KEYS_MAX = 10_000
 PAGE_SIZE_BYTES = 256 * 1024
-"""A page ends after so many keys, or when its prefixes take this size."""
+"""A page ends after `PAGE_KEYS_MAX` keys, or when its prefixes take `PAGE_SIZE_BYTES` together."""
 CHANGES_MAX = 500
-"""The changes of one key that are measured in one step, which counts as a key of the page."""
+"""The maximum number of one key's changes that are measured in one step. Each step counts as one key of the page."""
 
 
 def prefix_of(key: bytes, start: int, depth: int) -> bytes:
@@ -30,9 +30,9 @@ def _readable(node: Node, selector: Selector) -> tuple[Selector, ...]:
 
 
 def _sizes(node: Node, whole: Selector, position: kv_pb2.SizesPosition) -> Iterator[KeySize]:
-    """Yields the sizes of the keys from a position on that the user may read."""
+    """Yields the size of each key that the user may read, starting at `position`."""
     start, after = position.key, position.after_revision
-    # If the user may read nothing, the state refuses.
+    # If the user may read no part of the range, ask for the whole range, so that the state raises a permission error.
     for part in _readable(node, whole) or (whole,):
         if not part.end or start < part.end:
             rest = Selector(max(part.key, start), part.end)

@@ -17,7 +17,7 @@ from coordinator_client.pb import subscribers_pb2 as pb
 
 
 class SubscriberService:
-    """Tells who uses services."""
+    """Reports which programs use which services."""
 
     def __init__(self, node: UserNode, catalog: UserCatalog) -> None:
         self._node = node

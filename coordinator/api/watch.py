@@ -29,10 +29,16 @@ WatchStream = Stream[watch_pb2.WatchRequest, Message]
 
 STALE_PAUSE_S = 1.0
 CLOSED_AT_ONCE_MAX = 16
-"""If a stream ends with more watches, they are removed when the scheduler has time: many streams may end at once."""
+"""The maximum number of watches that are always removed at once when their stream ends.
+
+A stream with more watches waits until the scheduler has time, because many streams may end together.
+"""
 SPARSE_REVISIONS = 100
 SPARSE_S = 60.0
-"""Watches with `progress_sparse` hear of progress after so many revisions, or of any progress after this time."""
+"""The intervals between the progress notifications of watches with `progress_sparse`.
+
+A notification is due after `SPARSE_REVISIONS` revisions, or after `SPARSE_S` seconds if there is any new revision.
+"""
 
 _CANCELS = {
     Status.INVALID_ARGUMENT: watch_pb2.WatchCanceled.REASON_INVALID,
@@ -42,13 +48,13 @@ _CANCELS = {
 
 
 class WatchService:
-    """Streams of events."""
+    """Serves the streams on which clients watch keys."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._handlers: dict[_StreamHandler, None] = {}
         self._cancelling: asyncio.Task[None] | None = None
-        """Runs while there are streams."""
+        """The task that runs `_cancel_while_stale`; None while there are no streams."""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
@@ -82,7 +88,7 @@ class WatchService:
                 self._cancelling = None
 
     async def _cancel_while_stale(self) -> None:
-        """Cancels the watches that need a current member while this one is stale."""
+        """Whenever this member is stale, cancels the watches that require an up-to-date member."""
         while True:
             await self._node.freshness.stale.wait()
             for handler in self._handlers:
@@ -91,7 +97,7 @@ class WatchService:
 
 
 class _Options(NamedTuple):
-    """What is kept of the request for a watch, which takes ten times the memory."""
+    """The options of a watch. They are kept instead of its request, which takes ten times as much memory."""
 
     prev_kv: bool
     readable_only: bool
@@ -120,14 +126,14 @@ class _StreamHandler:
         self._grouped = False
         """Whether the client accepts messages for several watches."""
         self._emptied: asyncio.Event | None = None
-        """Exists once the client has ended its side of the stream."""
-        # Held from taking events from the watches until all of them are sent. So whoever holds it knows that all events
-        # taken so far have been sent.
+        """Set when no watch is left. It is None until the client has ended its side of the stream."""
+        # This lock is held from taking events from the watches until all of them are sent. So whoever holds it knows
+        # that all events taken so far have been sent.
         self._writing = asyncio.Lock()
         self._progress_due = self._stale_due = False
         self._loop = asyncio.get_running_loop()
         self._told_revision, self._told_at = node.state.revision, self._loop.time()
-        """The progress that watches with `progress_sparse` know of."""
+        """The revision that was last reported to the watches with `progress_sparse`, and when it was reported."""
         self._timer = self._loop.call_later(node.timing.watch_progress_ms / 1000, self._tick)
 
     def close(self) -> None:
@@ -164,7 +170,7 @@ class _StreamHandler:
                 raise RequestError(
                     Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", "a message has no request"
                 )
-            del request  # It would take memory until the next one arrives.
+            del request  # Don't keep the request in memory while waiting for the next one.
         # Some clients end their side after their last request, and still expect events.
         self._emptied = asyncio.Event()
         self._forget(0)
@@ -193,7 +199,7 @@ class _StreamHandler:
                 f"watch_id {watch_id} is negative or in use on this stream",
                 {"field": "watch_id"},
             )
-        # From here on, the field says whether the watch gets the last state.
+        # From here on, `allow_stale` is true only if the watch really starts from a stale member's last state.
         create.allow_stale = create.allow_stale and self._node.freshness.offers_last_state()
         if create.allow_stale:
             create.local, create.require_leader = True, False
@@ -214,7 +220,8 @@ class _StreamHandler:
             return
         if not scheduler.has_time():
             kind = Kind.RESUMED if resumed else Kind.WATCHES
-            # Clients probe a silent stream with an invalid revision. If the answer is late, all its watches move.
+            # Clients probe a silent stream with an invalid revision. A probe gets the priority of a request, because a
+            # late answer makes the client move all its watches to another member.
             await scheduler.turn(user, Kind.REQUESTS if create.start_revision < 0 else kind)
         self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
@@ -239,12 +246,13 @@ class _StreamHandler:
     async def _check_history(self, create: watch_pb2.WatchCreate, deadline: float) -> None:
         """Raises RequestError if the revisions that the client has seen are not in the history of this cluster.
 
-        Checked before waiting for a revision: another cluster might take years to reach the one that the watch is at.
+        This is checked before waiting for a revision, because another cluster might take years to reach the watch's
+        revision.
         """
         node = self._node
         if 0 < create.start_revision < node.state.compacted_revision and not create.seen_revision:
-            # Clients of earlier releases give up a view if the cluster differs. If they learn instead that the history
-            # is compacted, as here in a restored cluster, they start the view again.
+            # Skip the check, because clients of earlier releases give up a view if the cluster differs. If they learn
+            # instead that the history is compacted, as here in a restored cluster, they start the view again.
             return
         self._check_cluster(create.cluster_id)
         seen = create.seen_revision if create.cluster_id else 0
@@ -389,7 +397,7 @@ class _StreamHandler:
                 compacted_revision=delivery.revision,
                 message=f"history up to revision {delivery.revision} is compacted",
             )
-            # Before sending, as the client may then use the id again at once.
+            # Forget the watch before sending, because the client may reuse the id as soon as it gets the message.
             self._forget(watcher.watch_id)
             await self._send(watcher.watch_id, canceled=canceled)
         elif isinstance(delivery, Revoked) and self._creates[watcher.watch_id].readable_only:
@@ -411,7 +419,7 @@ class _StreamHandler:
                 await self._send_encoded(group.revision, encoded)
 
     async def _send_all(self) -> None:
-        """Sends the events of all watches that are ready, as far as they fit into one message, and there is time."""
+        """Sends the events of the ready watches, until a message is full or the scheduler's time is used up."""
         group = self._new_group()
         for prev_kv, batches, watch_ids in self._watches.take_alike():
             if group.full:
@@ -449,7 +457,7 @@ class _StreamHandler:
         await self._stream.send(PartlyEncoded(_EMPTY, (header, content)))
 
     def note_stale(self) -> None:
-        """Cancels the watches that need a current member."""
+        """Makes `write` cancel the watches that require an up-to-date member."""
         self._stale_due = True
         self._watches.interrupt()
 
@@ -462,7 +470,7 @@ class _StreamHandler:
             )
 
     def _tick(self) -> None:
-        """Has progress sent to the idle watches that asked for it."""
+        """Runs periodically, and makes `write` send progress to the idle watches that asked for it."""
         self._timer = self._loop.call_later(self._node.timing.watch_progress_ms / 1000, self._tick)
         sparse_due = self._sparse_due()
         for each in self._creates.values():

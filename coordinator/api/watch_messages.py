@@ -28,9 +28,10 @@ def encoded_batches(matched: MatchedBatch, prev_kv: bool, size_max: int) -> list
 def shared_message(
     node: Node, matched: MatchedBatch, watch_id: int, prev_kv: bool, in_group: bool
 ) -> PartlyEncoded | None:
-    """Returns the message with the events of one revision for one watch; None: they need several.
+    """Returns the message with the events of one revision for one watch, or None if they don't fit in one message.
 
-    All streams whose watch has the same id get the same object. `in_group`: for a client that accepts groups.
+    All streams whose watch has the same id get the same object. `in_group` says whether the client accepts grouped
+    responses.
     """
     identity = (watch_id, prev_kv, in_group, node.term)
     message = matched.rendered.get(identity)
@@ -60,13 +61,13 @@ def snapshot_message(node: Node, snapshot: Snapshot, watch_id: int) -> PartlyEnc
 
 
 def _head(watch_id: int, kind: str, parts: Sequence[bytes]) -> bytes:
-    """Returns what comes before the content in a response for one watch, so that the content need not be copied."""
+    """Returns the bytes that precede `parts` in a response for one watch, so that the parts need not be copied."""
     size = sum(map(len, parts))
     return varint_field(_RESPONSE["watch_id"], watch_id) + field_head(_RESPONSE[kind], size)
 
 
 def portions(parts: Iterable[bytes], size_max: int) -> Iterator[bytes]:
-    """Yields the parts, joined up to the size of a message; a larger part alone."""
+    """Joins the parts into chunks of at most `size_max` bytes. A part that is larger is yielded by itself."""
     taken: list[bytes] = []
     size = 0
     for part in parts:
@@ -86,23 +87,23 @@ class EventGroup:
     """
 
     def __init__(self, size_max: int) -> None:
-        """`size_max`: the approximate size of a message."""
+        """`size_max` is the approximate maximum size of a message, in bytes."""
         self._size_max = size_max
         self._watch_ids: set[int] = set()
-        # (prev_kv, ids of the batches) -> the watches that get them, and their encoded parts. `_kept` holds references
-        # to the batches, so that no other object gets the same id.
+        # Maps (prev_kv, ids of the batches) to the watches that get those batches, and to the encoded parts. `_kept`
+        # holds references to the batches, so that no other object gets the same id.
         self._entries: dict[tuple[object, ...], tuple[list[int], list[bytes]]] = {}
         self._kept: list[Sequence[MatchedBatch]] = []
         self._size = 0
         self.revision = 0
-        """The highest revision of its events."""
+        """The highest revision of the group's events."""
 
     def __contains__(self, watch_id: int) -> bool:
         return watch_id in self._watch_ids
 
     @property
     def full(self) -> bool:
-        """Whether it has reached the size of a message."""
+        """Whether the group has reached the maximum size of a message."""
         return self._size >= self._size_max
 
     def add(
@@ -139,7 +140,7 @@ class EventGroup:
     def messages_for(self, watch_id: int) -> Iterator[bytes]:
         """Yields the encoded messages, without headers, for a client that does not accept groups.
 
-        `watch_id`: the only watch in this group.
+        `watch_id` must be the only watch in this group.
         """
         ((_, parts),) = self._entries.values()
         for events in portions(parts, self._size_max):

@@ -26,7 +26,7 @@ class RegistryHolds:
         self._renewing: Renewing = renewing or (lambda *_: nullcontext())
 
     async def hold(self, stream: WatchedStream[registry_pb2.HoldRequest, Message]) -> None:
-        """Sends the standing of the instance, when it changes and as a ping, until the client ends the call."""
+        """Registers the instance until the client ends the call. Sends its status after each change, and as a ping."""
         if (request := await stream.receive()) is None:
             return
         node, ttl_ms = self._node, request.ttl_ms or held_instance.TTL_MS

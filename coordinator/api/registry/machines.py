@@ -25,7 +25,7 @@ class RegistryMachines:
         self._catalog = catalog
 
     async def _catch_up(self, call: Call) -> float:
-        """Returns the deadline of the call."""
+        """Waits until the catalog is up to date, and returns the deadline of the call."""
         current_scheduler().admit(self._node.user, reads=True)
         deadline = deadline_of(call, self._node.timing)
         await listing.catch_up(self._node, self._catalog, deadline, local=False)
@@ -34,7 +34,7 @@ class RegistryMachines:
     async def list_machines(
         self, call: Call, request: pb.MachineListRequest
     ) -> pb.MachineListResponse:
-        """Lists all machines a page at a time, or one with its instances."""
+        """Lists all machines a page at a time, or one machine with its instances."""
         await self._catch_up(call)
         catalog, user = self._catalog, self._node.user
         response = pb.MachineListResponse(
@@ -72,7 +72,7 @@ class RegistryMachines:
         return page
 
     async def drain(self, call: Call, request: pb.DrainMachineRequest) -> pb.DrainMachineResponse:
-        """Drains all instances of a machine, or ends that."""
+        """Drains all instances of a machine, or ends their draining."""
         deadline, node = await self._catch_up(call), self._node
         machine = await machines.find_machine(self._catalog, node.user, request.machine)
         report = await machines.drain(

@@ -57,7 +57,7 @@ def audience_of(
     | registry_pb2.RegistryWatchRequest
     | registry_pb2.FollowRequest,
 ) -> Audience:
-    """Returns the audience of the request that the current task serves."""
+    """Returns the audience of the current request, which decides whether it gets proxies or instances."""
     return Audience.of(CLIENT.get(), request.proxies if request.HasField("proxies") else None)
 
 
@@ -81,7 +81,7 @@ def registration_of(instance: registry_pb2.Instance) -> Registration:
 
 
 def instance_message(instance: Instance) -> registry_pb2.Instance:
-    """Returns the message of an instance."""
+    """Converts an instance to its protobuf message."""
     protocols = instance.protocols
     return registry_pb2.Instance(
         service=instance.service,
@@ -115,8 +115,8 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
 def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
     """Returns a change as a client sees it; see `listing.Seen`.
 
-    An instance that begins to match is added for this client, and one that no longer matches is removed. None: the
-    client sees no change.
+    An instance that begins to match the client's filter is reported as added, and an instance that no longer matches as
+    removed. Returns None if the client sees no change.
     """
     pb = registry_pb2.Change
     if now:
@@ -153,7 +153,7 @@ def _plain(field: FieldDescriptor, value: Any) -> Any:
 
 
 def check_message(fields: Mapping[str, Any]) -> registry_pb2.Check:
-    """Returns the message of a check in a definition.
+    """Converts a check from an instance's definition to its protobuf message.
 
     Clients may write any JSON as a definition, so values that fit no field are left out.
     """

@@ -34,14 +34,14 @@ ListResponse = registry_pb2.RegistryListResponse
 WatchStream = Stream[registry_pb2.RegistryWatchRequest, Message]
 
 SHARED_CHANGES_MAX = 256
-"""A step with more changes is not encoded in one piece for all clients."""
+"""The maximum number of changes in one catalog step whose encoding is cached and shared by all clients."""
 
 _CHANGES = registry_pb2.RegistryWatchResponse.DESCRIPTOR.fields_by_name["changes"].number
 _ENDPOINTS = registry_pb2.FollowResponse.DESCRIPTOR.fields_by_name["endpoints"].number
 
 
 class RegistryQueries:
-    """Answers from the catalog; linearizable unless the request is `local`."""
+    """Answers queries from the catalog. The answers are linearizable unless the request is `local`."""
 
     def __init__(self, node: Node, catalog: Services, encodings: EncodedKeyCache) -> None:
         self._encodings = encodings
@@ -60,7 +60,7 @@ class RegistryQueries:
     # --- List ---------------------------------------------------------------------------------------
 
     async def list(self, call: Call, request: ListRequest) -> ListResponse:
-        """Lists all services, or the instances of one, a page at a time."""
+        """Lists all services, or the instances of one service, a page at a time."""
         request.service = check_service_field(request.service)
         if request.limit < 0:
             raise invalid("limit", "is negative")
@@ -233,7 +233,10 @@ def _encoded_endpoint(instance: Instance) -> bytes:
 def _added(
     services: Iterable[tuple[Instance, ...]], matches: InstanceFilter, encodings: EncodedKeyCache
 ) -> Iterator[bytes]:
-    """Yields nothing but empty bytes for other instances, so that the sender can pause while it skips many."""
+    """Yields each matching instance as an encoded ADDED change.
+
+    For every other instance it yields empty bytes, so that the sender can pause while many instances are skipped.
+    """
     for instances in services:
         listed = matches.among(instances)
         for instance in instances:
