@@ -14,7 +14,7 @@ class BuiltFiles(BuildHookInterface):
     """Adds the files of `include-unless-editable` to a build, and the commit that `coordinator_common.commit` reads."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Writes nothing to the checkout, and keeps the commit of a source that has one already."""
+        """Adds the files without writing to the checkout. A source that already records its commit keeps it."""
         self._folder = tempfile.TemporaryDirectory()
         if version == "editable":
             return

@@ -19,7 +19,7 @@ SET_BY_CHART = frozenset(
         *("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file"),
     }
 )
-"""The value `settings` refuses these names, and those of all addresses."""
+"""The settings that the chart sets itself. The chart's value `settings` refuses them, and all address settings."""
 
 
 def closed(properties: Schema, *required: str) -> Schema:
@@ -78,7 +78,10 @@ def of_default(value: object) -> Schema:
 
 
 def of_settings() -> Schema:
-    """Lists the settings by name, because a node ignores most variables that it doesn't know."""
+    """Returns the schema of the value `settings`.
+
+    It lists every valid name, because a node would silently ignore most misspelled environment variables.
+    """
     tables: dict[str, Schema] = {"": {}, "limits": {}, "timing": {}}
     for full_name, setting in all_settings(SECTIONS).items():
         table, _, name = full_name.rpartition(".")

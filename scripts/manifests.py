@@ -32,7 +32,7 @@ AGENTS = f"""\
 
 
 def plain(introduction: str, *options: str) -> str:
-    """Renders the chart without what ties it to Helm, to the nodes' namespace or to a tag of the image."""
+    """Renders the chart, and removes Helm's comments and instance label, the nodes' namespace and the image's tag."""
     command = [HELM, "template", "coordinator", str(CHART), "--namespace=coordinator", "--no-hooks"]
     command += ["--kube-version=1.26.0", f"--set=image.repository={IMAGE}", *options]
     text = subprocess.check_output(command, text=True).replace(f"{IMAGE}:{__version__}", IMAGE)

@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "client"
 SOURCE = Path("coordinator_client/_async")
 BLOCKING = Path("coordinator_client/_sync")
-"""Folders, relative to client/."""
+"""The folders of the asyncio client and of the generated client, relative to client/."""
 SOURCE_NAMES = Path("coordinator_client/aio.py")
 BLOCKING_NAMES = Path("coordinator_client/_blocking.py")
 NAMES_DOCSTRING = '"""The names of `coordinator_client`, for type checkers."""'
@@ -67,13 +67,16 @@ def translate(text: str) -> str:
 
 
 def pass_on_signals(text: str) -> str:
-    """Returns source that swallows and converts no exception of a signal handler; see `_process/signals.py`."""
+    """Rewrites exception handlers so that they re-raise an exception that comes from a signal handler.
+
+    See `_process/signals.py`.
+    """
     lines = text.replace("contextlib.suppress(", "signals.suppress(").splitlines(keepends=True)
     for clause in ast.walk(ast.parse(text)):
         if not isinstance(clause, ast.ExceptHandler) or ast.unparse(clause.body[-1]) == "raise":
             continue
         if clause.type is not None and ast.unparse(clause.type) == "CallFailed":
-            continue  # Programs never get this one.
+            continue  # This exception is internal, so no signal handler raises it.
         first = clause.body[0]
         rest = "" if isinstance(first, ast.Pass) else lines[first.lineno - 1]
         lines[first.lineno - 1] = f"{' ' * first.col_offset}signals.pass_on()\n{rest}"

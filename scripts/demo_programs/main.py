@@ -27,7 +27,7 @@ BASE_PORT_DEFAULT = 2379
 BASE_PORTS = range(BASE_PORT_DEFAULT, 12379, 100)
 TIMEOUT_S = 20.0
 PAUSE_S = 1.5
-"""Time between two steps, in which orders are paid and users can read."""
+"""The pause between two steps, during which orders are paid and users can read the output."""
 NAME_WIDTH = 10
 COLOURS = {"cluster": 36, "orders": 33, "payments": 35, "": 1}
 
@@ -53,7 +53,8 @@ class Programs:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             text=True,
-            # So that Ctrl-C only reaches this process, which then ends the others.
+            # With its own session, the program does not get Ctrl-C. Only this process does, and it then ends the
+            # programs.
             start_new_session=True,
             env=os.environ | {"PYTHONUNBUFFERED": "1"},
         )

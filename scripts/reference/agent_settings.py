@@ -8,14 +8,16 @@ from coordinator.agent.known_settings import GROUPS, HARMLESS, HONOURED, REFUSED
 from scripts.reference.markdown import table
 
 INTRODUCTIONS = {
-    HONOURED: "These work as in Consul, except as remarked.",
-    REFUSED: "The agent does not start with these, unless they are off or empty, or have the value in the remark.",
-    HARMLESS: "These change neither answers nor security. They have no effect, and are listed once in the log.",
+    HONOURED: "These settings work as in Consul, except as remarked.",
+    REFUSED: "The agent does not start with these settings, unless they are off or empty, or have the value in the "
+    "remark.",
+    HARMLESS: "These settings change neither answers nor security. They have no effect, and are listed once in the "
+    "log.",
 }
 
 
 def describe() -> Iterator[str]:
-    """Yields the paragraphs."""
+    """Yields the generated paragraphs of the reference page."""
     for treatment, introduction in INTRODUCTIONS.items():
         yield f"## {treatment.capitalize()}"
         yield introduction

@@ -11,7 +11,7 @@ from typing import Any
 from scripts.reference.markdown import inline, table
 
 PAGE_TOKEN = "X-Coordinator-Page"
-"""Every change takes this header, so the introduction describes it once."""
+"""Every route that changes data takes this header, so the page's introduction describes it once."""
 INLINE_FIELDS_MAX = 2
 """An object with at most this many fields is described at its route, if nothing else uses it."""
 
@@ -112,7 +112,7 @@ def _content(message: Document) -> str:
 
 
 def _name(reference: str) -> str:
-    """Returns the name of a schema. Of two with the same name, each has the path of its module before it."""
+    """Returns the name of a schema. If two schemas share a name, each is prefixed with a part of its module's path."""
     return " ".join(reference.rpartition("/")[2].split(".")[-3:][::2]).replace("_", " ")
 
 

@@ -11,7 +11,10 @@ from scripts.environment import ROOT
 from scripts.reference.markdown import inline, table
 
 SECTIONS = {"Coordinator's metrics": ("coordinator_",), "etcd's metrics": ("etcd_", "grpc_")}
-"""The metrics of the process are left out: they are the standard ones, and depend on the operating system."""
+"""The name prefixes of each section's metrics.
+
+The standard process metrics are left out, because they depend on the operating system.
+"""
 
 
 def describe(figures: str) -> Iterator[str]:

@@ -28,7 +28,7 @@ INTERNAL = re.compile(
 
 
 def describe() -> dict[str, list[str]]:
-    """Returns the paragraphs of each page. Ends the program unless each public name has exactly one place."""
+    """Returns the paragraphs of each page. Exits unless `TOPICS` lists each public name exactly once."""
     names = _exported(PACKAGE)
     errors = {
         name: names.pop(name)
@@ -133,7 +133,7 @@ class _Defaults(ast.NodeTransformer):
 
 
 def _definition(thing: Any) -> Any:
-    """Returns the syntax tree of a class or function. Of overloads, the last one is the implementation."""
+    """Returns the syntax tree of a class or function. For an overloaded function, it returns the implementation."""
     body = _module(thing.__module__).body
     return [node for node in body if getattr(node, "name", "") == thing.__name__][-1]
 
@@ -160,7 +160,7 @@ def _class(kind: type) -> Iterator[str]:
 
 
 def _members(kind: type) -> tuple[dict[str, tuple[str, str, str]], dict[str, ast.FunctionDef]]:
-    """Returns the attributes and the methods of a class, with those that it inherits from the library."""
+    """Returns the attributes and the methods of a class, including members inherited from the library's classes."""
     attributes: dict[str, tuple[str, str, str]] = {}
     methods: dict[str, ast.FunctionDef] = {}
     for base in reversed(kind.__mro__):

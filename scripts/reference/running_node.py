@@ -16,7 +16,7 @@ START_TIMEOUT_S = 60
 
 
 def fetch(*paths: str) -> list[str]:
-    """Starts a node that listens at all addresses that there are, and returns its reply to a GET of each path."""
+    """Starts a node with all its listeners enabled, and returns its reply to a GET of each path."""
     flags = [setting.flag for setting in SETTINGS if setting.listening]
     ports = find_free_ports(len(flags))
     addresses = {flag: f"127.0.0.1:{port}" for flag, port in zip(flags, ports, strict=True)}

@@ -16,12 +16,15 @@ TIMES = {"d": 86_400_000, "min": 60_000, "s": 1000}
 
 
 def describe() -> Iterator[str]:
-    """Yields the paragraphs."""
+    """Yields the generated paragraphs of the reference page."""
     for name, title in TABLES.items():
         yield f"## {title}"
         yield _table(name, internal=False)
     yield "## Internal settings"
-    yield "These are for tests and tuning. Change one only if a measurement or an error message points to it."
+    yield (
+        "These settings are for tests and tuning. Change one only if a measurement or an error message points to "
+        "it."
+    )
     for name in TABLES:
         if name:
             yield _table(name, internal=True)
@@ -39,7 +42,7 @@ def _table(name: str, *, internal: bool) -> str:
 
 
 def _default(setting: Setting) -> str:
-    """Returns the default as users write it, and a large one also in a larger unit."""
+    """Returns the default as users write it. A large size or duration is also shown in a larger unit."""
     text = setting.default_text and f"`{setting.default_text}`"
     units = SIZES if "_bytes" in setting.name else TIMES if "_ms" in setting.name else {}
     for unit, size in units.items():

@@ -42,7 +42,10 @@ DESIGNS = (
 
 
 def on_config(config: Any) -> None:
-    """Makes each heading of the contents a section, and the first link of each item below it a page."""
+    """Builds the navigation from docs/index.md.
+
+    Each heading becomes a section, and the first link of each list item below it becomes a page.
+    """
     pages: list[dict[str, str]] = [{"Overview": "README.md"}, {"Contents": "docs/index.md"}]
     config.nav = [{"Home": pages}]
     for line in CONTENTS.read_text(encoding="utf-8").splitlines():
@@ -57,7 +60,7 @@ def on_config(config: Any) -> None:
 
 
 def on_files(files: Files, config: Any) -> Files:
-    """Returns the files of the theme, and those of the repository under their paths in it."""
+    """Returns the site's files: the theme's files, and the repository's files under their paths in the repository."""
     theme = [file for file in files if file.src_dir != config.docs_dir]
     paths = sorted(path for pattern in (*FILES, *EXAMPLES, *DESIGNS) for path in ROOT.glob(pattern))
     names = (path.relative_to(ROOT).as_posix() for path in paths)
