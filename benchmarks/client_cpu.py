@@ -32,13 +32,13 @@ OPERATIONS = ("put", "get", "local get")
 TRANSPORTS = ("http2", "grpcio")
 WARM_UP_S = 0.2
 SLICE = 16
-"""Calls in a slice, at least."""
+"""The minimum number of calls in a slice."""
 ROUNDS = 4
-"""Calls of each caller in a slice, at least: many callers get their answers at the same time."""
+"""The minimum number of calls per caller in a slice, because many callers get their answers at the same time."""
 
 
 class Slices:
-    """The CPU time of this process for each call, without the warm-up."""
+    """Measures this process's CPU time per call, in slices of several calls. The warm-up is not measured."""
 
     def __init__(self, seconds: float, callers: int) -> None:
         self._size = max(SLICE, ROUNDS * callers)

@@ -55,7 +55,7 @@ SESSION_TTL_S = 60.0
 """Long enough that no keep-alives are sent during a measurement of the default length."""
 SAMPLES_PER_S = 200
 SHARE_MIN = 0.005
-"""Rows in which all shares are smaller are left out."""
+"""A row is left out of the table if all its shares of the CPU time are below this fraction."""
 ROLES = ("client", "leader", "followers")
 KERNEL = "kernel: sockets, disk, threads"
 OTHER = "other"
@@ -82,7 +82,7 @@ PARTS = {
     "uvloop/": "event loop",
     "asyncio/": "event loop",
 }
-"""The part of each file, by a piece of its path; the first piece that fits counts."""
+"""Maps a substring of a file's path to the part that the file belongs to. The first match applies."""
 
 
 @asynccontextmanager

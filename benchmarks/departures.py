@@ -188,7 +188,11 @@ def main() -> int:
     )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--pause", action="store_true", help="suspend the programs instead")
-    mode.add_argument("--node", action="store_true", help="kill their nodes instead")
+    mode.add_argument(
+        "--node",
+        action="store_true",
+        help="kill the nodes that the programs are connected to instead",
+    )
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         figures = asyncio.run(measure(Path(folder) / "cluster", options))

@@ -33,7 +33,7 @@ from tests.cluster.harness import Cluster
 SERVICE = "asked"
 NAME = f"{SERVICE}.service.coordinator."
 CHANGES_PER_S = 20
-"""The DNS name of the queried service."""
+"""How often per second an instance of the queried service changes."""
 WARM_S = 2.0
 LAST_WAIT_S = 2.0
 """How long to wait for the last answers."""
@@ -41,7 +41,7 @@ P99_MS_MAX = 5.0
 
 
 class Asker:
-    """Queries the nodes in turn and measures the times. To add little to them, it uses no event loop."""
+    """Queries the nodes in turn and measures the latencies. It uses no event loop, which would add to them."""
 
     def __init__(self, addresses: Sequence[str], instances: int, kind: str) -> None:
         self._instances = instances
@@ -108,7 +108,7 @@ async def storm(endpoints: str, per_s: float) -> None:
     async def once(client: aio.Client, number: int) -> None:
         nonlocal done
         async with client.register(f"other-{number % 100}", "10.1.0.1", 80):
-            # So that some instances exist for a moment.
+            # Stay registered for a moment, so that some instances exist at any time.
             await asyncio.sleep(random.random())
         done += 1
 

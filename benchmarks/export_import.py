@@ -64,7 +64,9 @@ def measure(keys: int, folder: Path) -> tuple[float, int]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keys", type=int, default=500_000, help="of the larger size")
+    parser.add_argument(
+        "--keys", type=int, default=500_000, help="number of keys in the larger of the two runs"
+    )
     keys, results = parser.parse_args().keys, []
     for count in (keys // GROWTH, keys):
         with tempfile.TemporaryDirectory() as folder:

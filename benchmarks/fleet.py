@@ -13,7 +13,7 @@ and from `coordinator` only in the programs and their API.
 The study exits with 1 if `coordinator` removes a live instance. It then prints the leader's reason, and what the
 program did meanwhile. It also fails if a program does not see a change within two minutes.
 
-    --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
+    --reconnects   instead runs 100 programs with a disconnect grace of 0.25 s and breaks connections 10,000 times
 """
 
 from __future__ import annotations
@@ -54,32 +54,38 @@ SETUPS = {
     "minimal": ("coordinator", True),
     "etcd": ("etcd", True),
 }
-"""For each name in `--systems`: the servers, and whether the programs are the minimal ones."""
+"""Maps each name in `--systems` to its servers, and to whether it runs the minimal programs."""
 PROCESSES = 2
 HUGE_PAGES = {"PYTHONMALLOC": "malloc", "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
-"""For the programs: thousands in one heap cause misses of the TLB that real programs don't have."""
+"""The environment variables that make the programs' processes use huge pages.
+
+Thousands of programs in one heap would otherwise cause TLB misses that real programs don't have.
+"""
 SETTLE_S = 14.0
-"""After this time, programs have closed what they only needed to start."""
+"""The time that programs need to close the resources that they only used while starting."""
 REST_S = 10.0
 FAULT_S = 1.5 * TTL_S
-"""How long removals are awaited after a fault."""
+"""How long the study watches for removed instances after a fault."""
 SPREAD_S = 45.0
 """How long programs take to go back to a node that has returned."""
 LATE_S = 15.0
-"""If a change takes longer, the study prints what the last program to see it did."""
+"""If a change takes longer than this, the study prints the trace of the last program that saw it."""
 START_S_MAX, STEP_S_MAX = 600.0, 120.0
-"""A system that needs longer to start the programs, or for a measurement, is too much for the machine."""
+"""The timeouts for starting the programs and for one measurement. Exceeding one means the machine is overloaded."""
 CHANGES, CRASHES = 15, 3
 EXPLAINED_MAX, TRACED_MAX = 100, 5
-"""Removals after one fault for which the explanation is printed, and also the trace of the program."""
+"""The maximum numbers of removals per fault for which the study prints the reason, and the program's trace."""
 CRASH_S_MAX = {1.0: 1.2, 0.25: 0.5}
-"""By disconnect grace: the time after which a crashed program must be gone."""
+"""Maps a disconnect grace to the time within which a crashed program must be removed."""
 RECONNECTS, RECONNECTING, RECONNECT_PAUSE_S = 10_000, 100, 0.012
-"""Each process breaks a connection after each pause, so a program has more than its grace between two breaks."""
+"""For `--reconnects`: the number of breaks, the number of programs, and each process's pause between breaks.
+
+The pause is long enough that two breaks of one program are further apart than its disconnect grace.
+"""
 
 
 class Process:
-    """A process with programs."""
+    """A child process that runs some of the programs."""
 
     def __init__(self, fleet: Fleet) -> None:
         context = multiprocessing.get_context("spawn")
@@ -93,7 +99,7 @@ class Process:
         self.pid = self._process.pid
 
     async def call(self, name: str, *arguments: object) -> Any:
-        """Calls a method of its `Programs`. Raises ChildProcessError if the process has ended."""
+        """Calls a method of `Programs` in the process. Raises ChildProcessError if the process has ended."""
         try:
             self._pipe.send((name, arguments))
             return await asyncio.to_thread(self._pipe.recv)
@@ -104,7 +110,7 @@ class Process:
             ) from None
 
     def kill(self) -> None:
-        """Ends it as a crash would."""
+        """Kills the process, as a crash would."""
         self._process.kill()
 
 
@@ -119,7 +125,7 @@ class Study:
         self._written_s = 0.0
         """When the last change was acknowledged."""
         self._removed: dict[int, tuple[float, int]] = {}
-        """By program: when its removal was seen, and the revision."""
+        """Maps each removed program to the time at which its removal was seen, and to the removal's revision."""
         self._changes = 0
         self._reviving: Awaitable[object] = asyncio.gather()
         self.missed = False
@@ -146,7 +152,10 @@ class Study:
         }
 
     def _report_cpu_since(self, before: dict[str, dict[int, float]]) -> None:
-        """Takes an earlier result of `_cpu_s`. A node that has started since then counts with all its time."""
+        """Reports the CPU time used since `before`, which is an earlier result of `_cpu_s`.
+
+        For a node that has started since then, all its CPU time counts.
+        """
         for name, times_s in self._cpu_s().items():
             spent_s = sum(now_s - before[name].get(pid, 0.0) for pid, now_s in times_s.items())
             self._report(f"  CPU time of the {name} until then (s)", round(spent_s, 2))
@@ -200,7 +209,7 @@ class Study:
         return float(last - began)
 
     async def changes(self) -> None:
-        """Measures the delay of a change, and the shares of the nodes and of the programs in the work behind it.
+        """Measures how long a change takes to reach all programs, and the CPU time it costs nodes and programs.
 
         Real programs do their share in parallel, on their own machines.
         """
@@ -218,7 +227,7 @@ class Study:
             self._report(f"  CPU time of the {name} for it (s)", round(each_s, 2))
 
     async def crash(self) -> None:
-        """Measures the time until a program that was killed is gone. A minimal one stays until its TTL ends."""
+        """Measures the time until a program that was killed is gone. A minimal program stays until its TTL ends."""
         times_s = []
         for number in range(
             self._fleet.count, self._fleet.count + (1 if self._fleet.minimal else CRASHES)
@@ -235,7 +244,7 @@ class Study:
         finally:
             process.kill()
         began = time.monotonic()
-        while number not in self._removed:  # the time is taken elsewhere
+        while number not in self._removed:  # `_note` records the exact time.
             await asyncio.sleep(0.1)
         return self._removed.pop(number)[0] - began
 
@@ -250,7 +259,7 @@ class Study:
         self._report(f"all views are current after {when} (s)", round(current_s, 2))
         self._report_cpu_since(before_s)
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
-        # A read moves the observer away from a member that hangs. It catches up during one more change.
+        # A read moves the observer away from a member that hangs. The observer catches up during one more change.
         await asyncio.wait_for(self._observer.read(f"/services/{SHARED}/"), STEP_S_MAX)
         await self._time_change()
         self._report(f"live instances removed when {when}", len(self._removed))
@@ -260,7 +269,10 @@ class Study:
             await self._explain(removed, began)
 
     async def _explain(self, removed: dict[int, tuple[float, int]], began: float) -> None:
-        """Prints both sides of removals. Unlike the API, the logs also tell what paused and killed nodes knew."""
+        """Prints the leader's reason for each removal, and the traces of the first programs.
+
+        The reasons come from the logs, which, unlike the API, also show what paused and killed nodes knew.
+        """
         logged = {
             int(found[1]): line[line.index("why") :]
             for log in self._folder.rglob("log")
@@ -284,7 +296,8 @@ class Study:
 
     async def _restart_all(self) -> None:
         await self._signal(list(range(MEMBERS)), signal.SIGKILL)
-        # Some systems return from `revive` only when the member serves, and a write needs just two of them.
+        # Don't wait for the restarts. Some systems return from `revive` only when the member serves, and a write needs
+        # just two of them.
         self._reviving = asyncio.gather(
             *(asyncio.to_thread(self._system.revive, each) for each in range(MEMBERS))
         )
@@ -361,7 +374,9 @@ if __name__ == "__main__":
     parser = StudyParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--programs", type=int, default=10_000)
     parser.add_argument(
-        "--systems", default="coordinator,etcd", help=f"of {', '.join(SETUPS)}; separated by commas"
+        "--systems",
+        default="coordinator,etcd",
+        help=f"systems to run, out of {', '.join(SETUPS)}; separated by commas",
     )
     parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     parser.add_argument("--grace", type=float, default=1.0, help="the disconnect grace, in seconds")

@@ -40,7 +40,7 @@ WRITES_PER_S = 100
 INSTANCES = 10
 INSTANCE_TTL_S = 3.0
 TARGET_RATIO = 10
-"""The aim for the p99 of writes, compared with the calm cluster."""
+"""The target for the p99 latency of writes, as a multiple of the p99 on the calm cluster."""
 STALLS_SHOWN = 10
 PASSWORD = "a password"
 LIMITS = {
@@ -48,7 +48,7 @@ LIMITS = {
     "SESSIONS_MAX": 500,
     "WATCHES_MAX": 500,
 }
-"""Lower than the defaults, so that they are reached within seconds."""
+"""The nodes' limits. They are lower than the defaults, so that the greedy user reaches them within seconds."""
 
 ON_OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 ALIASES = "---\n".join([f"a: &a [{'0,' * 40}]\nb: &b [{'*a,' * 40}]\nc: [{'*b,' * 55}]\n"] * 38)
@@ -58,7 +58,7 @@ class Greedy:
     """The greedy user at one node. It may write below its own prefixes, and read /public/."""
 
     def __init__(self, address: str, sink: str, web: aiohttp.ClientSession, token: str) -> None:
-        """`sink`: a URL that accepts connections and never answers."""
+        """`sink` is a URL that accepts connections and never answers."""
         self.address, self.sink, self.web, self.token = address, sink, web, token
         self.client = aio.connect(address, user="greedy", password=PASSWORD)
         self.channel = grpc.aio.insecure_channel(address)
@@ -141,7 +141,7 @@ async def wrong_passwords(user: Greedy) -> Iterable[str]:
 
 
 async def stored_results(user: Greedy) -> Iterable[str]:
-    """Fills the space with the results of numbered reads, which it never acknowledges."""
+    """Fills the state with the stored results of numbered reads, which the user never acknowledges."""
     status, body = await user.open_session()
     if status != "201":
         return [status]
@@ -190,7 +190,7 @@ HABITS = (
 
 
 async def be_greedy(addresses: list[str], options: argparse.Namespace) -> dict[str, Counter[str]]:
-    """Repeats the habits; returns what the nodes answered to each."""
+    """Repeats the selected `HABITS`, and returns how often the nodes gave each answer to each habit."""
     habits = [habit for habit in HABITS if re.search(options.habits, habit.__name__)]
     answers = {habit.__name__: Counter[str]() for habit in habits}
     connections: list[asyncio.StreamWriter] = []
@@ -231,7 +231,7 @@ def run_greedy(addresses: list[str], options: argparse.Namespace) -> dict[str, C
 
 
 class Quiet:
-    """The quiet user."""
+    """The well-behaved user, whose calls must not suffer from the greedy user."""
 
     def __init__(self, client: aio.Client, addresses: list[str]) -> None:
         self._client = client
@@ -239,7 +239,10 @@ class Quiet:
         self.failures = Counter[str]()
 
     async def use_until(self, end: asyncio.Future[Any]) -> list[float]:
-        """Returns the seconds that its writes took, ascending. None waits for an earlier one."""
+        """Writes at a steady rate until `end`, without waiting for earlier writes.
+
+        Returns the sorted latencies, in seconds.
+        """
         times: list[float] = []
         began = time.monotonic()
         async with asyncio.TaskGroup() as group:
@@ -264,7 +267,7 @@ class Quiet:
         times.append(time.monotonic() - began)
 
     async def _start_program(self, number: int) -> None:
-        """Logs in, and needs a session, a watch and a channel."""
+        """Acts like a newly started program, which logs in and needs a session, a watch and a channel."""
         address = self._addresses[number % len(self._addresses)]
         async with (
             aio.connect(address, user="quiet", password=PASSWORD) as client,
@@ -371,7 +374,9 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--pause", type=float, default=1, help="seconds before a habit is repeated")
     names = ", ".join(habit.__name__ for habit in HABITS)
-    parser.add_argument("--habits", default="", help=f"a regular expression for some of: {names}")
+    parser.add_argument(
+        "--habits", default="", help=f"a regular expression that selects habits from: {names}"
+    )
     parser.add_argument("--cap-mib", type=int, default=2048, help="address space of each node")
     options = parser.parse_args()
     os.environ.update({f"COORDINATOR_LIMITS_{name}": str(most) for name, most in LIMITS.items()})

@@ -255,7 +255,7 @@ def perform(scene: Scene, rounds: int) -> None:
                 scene.come()
                 scene.wait_all_called()
                 ending()
-        # So that effects of the last kill become visible.
+        # Wait, so that the effects of the last kill become visible.
         time.sleep(1)
 
 
@@ -270,7 +270,7 @@ def unexplained(scene: Scene) -> list[str]:
         if not call.failed:
             continue
         server = reached[call.id].stem if call.id in reached else None
-        # No server received the call, so compare its time with all kills.
+        # If no server received the call, compare its time with all kills.
         killed = scene.killed.values() if server is None else [scene.killed.get(server, 0.0)]
         if call.outcome != "UNAVAILABLE" or not any(
             call.began < at + NOTICE_S and at < call.ended for at in killed

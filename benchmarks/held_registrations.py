@@ -1,8 +1,8 @@
 """Compares held registrations with those of the client library: `python benchmarks/held_registrations.py`.
 
 Each program has a connection of its own, and registers one instance with default settings. There is a cluster for each
-way to register. All run side by side, so the CPU time of their nodes at rest is measured in the same slices.
-Then the leader of each is killed, and the instances that were removed are counted.
+way to register. All run side by side, so the CPU time of their nodes at rest is measured in the same slices. Then the
+leader of each cluster is killed, and the instances that were removed are counted.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ START_S_MAX = 300
 SLICE_S = 10.0
 SETTLE_S = 15.0
 FAULT_S = 25.0
-"""Longer than two TTLs."""
+"""How long the study waits for removals after killing the leader. It is longer than two TTLs."""
 FEWER_FILES = ("REDIS", "ZOOKEEPER", "EUREKA", "CONSUL")
 
 
@@ -144,7 +144,8 @@ def main() -> None:
     parser.add_argument("--programs", type=int, default=5000)
     parser.add_argument("--slices", type=int, default=3, help="periods of rest that are measured")
     options = parser.parse_args()
-    # On a machine with few open files, the gateways would take those that the programs need.
+    # Lower the gateways' connection limits. If the limit on open files is low, the gateways would otherwise reserve the
+    # descriptors that the programs need.
     os.environ.update({f"COORDINATOR_LIMITS_{name}_CONNECTIONS_MAX": "10" for name in FEWER_FILES})
     context, results = multiprocessing.get_context("spawn"), dict[str, dict[str, float]]()
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as running:

@@ -1,8 +1,8 @@
 """Measures how soon clients hear of a change over HTTP: `python benchmarks/http_watchers.py`.
 
-Clients on all nodes watch a key as Server-Sent Events. Another one writes it, as a page does. The time is measured from
-the beginning of that request until the last client has the event. Another figure is the CPU time that all nodes
-take for a change.
+Clients on all nodes watch a key as Server-Sent Events. Another client writes the key, as a web page would. The time is
+measured from the beginning of that request until the last client has the event. Another figure is the CPU time that all
+nodes take for a change.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from tests.cluster.harness import Cluster
 
 KEY = "benchmark/colour"
 TARGET_S = 0.1
-"""For the median."""
+"""The target for the median time until the last client has the event."""
 PAUSE_S = 0.05
-"""Between two changes."""
+"""The pause between two changes."""
 
 
 class Watcher(asyncio.Protocol):

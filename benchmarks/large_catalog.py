@@ -35,17 +35,17 @@ from coordinator_client import aio
 from tests.cluster.harness import Cluster
 
 EACH = 100
-"""Instances of a client, and of a service."""
+"""The number of instances that each client registers, and that each service has."""
 FOLLOWERS = 20
 TIMEOUT_S = 60.0
 SETTLE_S = 10.0
-"""After this time, programs have closed what they only needed to start."""
+"""The time that programs need to close the resources that they only used while starting."""
 REST_S = 20.0
 FAULT_S = 25.0
-"""How long removals are awaited after a fault."""
+"""How long the study watches for removed instances after a fault."""
 POLL_S = 0.05
 WAIT_S_MAX = 1.0
-"""For a write, and for views after a deployment."""
+"""The longest time that a write may take, and that views may lag behind a deployment."""
 LISTS = ("/api/v1/services", "/eureka/apps")
 CONSUL_LISTS = ("/v1/catalog/services", "/v1/health/state/any")
 
@@ -54,7 +54,7 @@ Programs = Callable[[list[str], int, Connection], Coroutine[Any, Any, None]]
 
 
 async def register(endpoints: list[str], count: int, pipe: Connection) -> None:
-    """Registers instances, reports that, and keeps them."""
+    """Registers instances, reports on `pipe` when it has finished, and keeps them registered."""
     hosts = count // EACH
     async with AsyncExitStack() as stack:
         for host in range(hosts):
@@ -70,7 +70,10 @@ async def register(endpoints: list[str], count: int, pipe: Connection) -> None:
 
 
 async def follow(endpoints: list[str], count: int, pipe: Connection) -> None:
-    """Opens views of the deployed service. Reports that, and when all of them show its last instance."""
+    """Opens views of the deployed service.
+
+    Reports on `pipe` when they are open, and again when all of them show the service's last instance.
+    """
     async with AsyncExitStack() as stack:
         views = []
         for _ in range(count):
@@ -86,9 +89,9 @@ async def follow(endpoints: list[str], count: int, pipe: Connection) -> None:
 
 
 def run_programs(programs: Programs, endpoints: list[str], count: int, pipe: Connection) -> None:
-    """A process with programs."""
+    """Runs `programs`; this is the main function of a child process."""
     logging.disable(logging.WARNING)
-    gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
+    gc.disable()  # Real programs have separate heaps, without common GC pauses.
     uvloop.run(programs(endpoints, count, pipe))
 
 
@@ -144,7 +147,7 @@ class Study:
     async def phase(
         self, name: str, act: Awaitable[Figures | None], *, fault: bool = False
     ) -> None:
-        """Prints the figures of what `act` does."""
+        """Awaits `act`, and prints the figures that were measured meanwhile."""
         used_s = {pid: cpu_s([pid]) for pid in (*self._nodes(), *self._programs)}
         began, removed = time.monotonic(), self._removed
         self._waits_s.clear()

@@ -35,7 +35,7 @@ from tests.support.waiting import until
 VOTERS, LEARNERS = 3, 2
 TIMEOUT_S = 60.0
 MOVE_S = (1.0, 3.0)
-"""Programs move sooner than usual, so that the study takes less time."""
+"""The range of delays after which programs move to a learner. It is shorter than usual, to speed up the study."""
 SETTLE_S = 12.0
 """After this time, programs have closed the connections that they no longer need."""
 CHANGES = 40
@@ -54,10 +54,10 @@ class Study:
         self._registered: list[aio.Registration] = []
         self._sessions: list[aio.Session] = []
         self._views: list[aio.ServiceView] = []
-        """Those of the service that changes."""
+        """Each program's view of the service that changes."""
 
     async def start(self, programs: int, each: int, login: Login) -> None:
-        """Starts programs with `each` instances."""
+        """Starts the programs. `each` is the number of instances that one program registers."""
         root, user = enable_users(self._cluster.path, self._cluster.endpoints[0], login)
         endpoints = [node.client for node in self._planned]
         self._client = await self._enter(
@@ -66,14 +66,14 @@ class Study:
         for number in range(programs):
             client = await self._enter(aio.connect(endpoints, timeout_s=TIMEOUT_S, tls=user.tls))
             made = (client.register(f"s{number}", "127.0.0.1", 8000 + n) for n in range(each))
-            # They end with their client: closing them one by one would take long.
+            # The registrations end with their client, because closing them one by one would take too long.
             self._registered += await asyncio.gather(*(mine.open() for mine in made))
             self._sessions += filter(None, (mine.session for mine in self._registered[-each:]))
             views = [await self._enter(client.discover(name)) for name in FOLLOWED]
             self._views.append(views[0])
 
     async def add_learner(self) -> None:
-        """Returns when the learners share the programs about evenly."""
+        """Adds a learner, and waits until the programs are spread about evenly over the learners."""
         node = self._planned[len(self._cluster.nodes)]
         await self._client.add_member(node.name, node.peer)
         await asyncio.to_thread(self._cluster.join)
@@ -88,7 +88,7 @@ class Study:
         await until(moved, 2 * TIMEOUT_S)
 
     async def _change(self, count: int) -> None:
-        """Adds and removes an instance in turn, and waits each time until all programs show that."""
+        """Adds and removes an instance in turn, and waits each time until all programs show the change."""
         for _ in range(count // 2):
             async with self._client.register(FOLLOWED[0], "127.0.0.1", 80):
                 await until(lambda: all(view.instances() for view in self._views), TIMEOUT_S)
@@ -129,13 +129,17 @@ def main() -> None:
     """Prints a line for each number of learners."""
     parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--programs", type=int, default=600)
-    parser.add_argument("--instances", type=int, default=1, help="of each program")
-    parser.add_argument("--seconds", type=float, default=20.0, help="length of each rest")
+    parser.add_argument(
+        "--instances", type=int, default=1, help="instances that each program registers"
+    )
+    parser.add_argument(
+        "--seconds", type=float, default=20.0, help="length of each idle period that is measured"
+    )
     parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     options = parser.parse_args()
     reconnect_advice.SETTLE_S = MOVE_S
     logging.disable(logging.WARNING)
-    gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
+    gc.disable()  # Real programs have separate heaps, without common GC pauses.
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "cluster")
         try:

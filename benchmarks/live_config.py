@@ -39,7 +39,7 @@ OPENED_TOGETHER = 20
 
 @dataclasses.dataclass
 class Settings:
-    """What the programs read."""
+    """The configuration that the programs read."""
 
     number: int
     server: dict[str, object]
@@ -48,7 +48,7 @@ class Settings:
 
 
 async def follow(endpoints: str, count: int, changes: int) -> None:
-    """Runs clients until they have the last change; prints when each had which, by the clock of the machine."""
+    """Runs clients until they have the last change. Prints when each client got each change, by the machine's clock."""
     seen: list[tuple[int, float]] = []
     complete = asyncio.Event()
     left = count

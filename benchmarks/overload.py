@@ -7,9 +7,9 @@ callers. Two floods follow:
 - Impatient callers begin requests at three times the capacity, whatever becomes of them. A request with a socket of its
   own is given up when too many newer ones wait.
 
-All rates are per second of the leader's CPU time, since the load comes from a process on the same machine.
-`share` is the served rate divided by the capacity. The study exits with 1 if that is under a half, if there is an
-election, if a live instance is removed, or if a node is still slow five seconds later.
+All rates are per second of the leader's CPU time, since the load comes from a process on the same machine. `share` is
+the served rate divided by the capacity. The study exits with 1 if `share` is under a half, if there is an election, if
+a live instance is removed, or if a node is still slow five seconds later.
 
 With `--secure`, each new connection has a full TLS handshake with a client certificate, except for DNS. The load
 `hellos` only exists in that mode: it begins handshakes and abandons them, which costs its sender almost nothing.
@@ -61,17 +61,20 @@ LOADS: dict[str, tuple[str, floods.Flood, int]] = {
     "dns": ("dns", floods.DnsDatagrams(), 60),
     "dns-tcp": ("dns", floods.DnsStreams(), 60),
 }
-"""Each with its port, and the number of callers that keep a node busy."""
+"""Maps each load to its port, its flood, and the number of callers that keep a node busy."""
 INSTANCES, LIVE, CHANGING = 1_000, 30, 10
-"""Of the service that views and ranges read; of live programs; and of the service that the gateways read."""
+"""The numbers of instances of three services.
+
+Views and ranges read the first service, live programs register the second, and the gateways read the third.
+"""
 CHANGE_PAUSE_S = 0.05
 CAPACITY_S = 2.0
 HANDSHAKES_S = 1.5
-"""Time for the handshakes of the first callers, which would make the capacity seem lower."""
+"""The wait for the first callers' TLS handshakes, which would make the capacity seem lower if they were measured."""
 TICK_S = 0.005
 BEGUN_PER_TICK_MAX = 100
 WAITING_MAX = 3_000
-"""Of the requests of impatient callers."""
+"""The maximum number of unanswered requests of impatient callers."""
 RETRY_S = 0.2
 SHARE_MIN = 0.5
 RECOVERY_S = 5.0
@@ -81,7 +84,7 @@ DEFINITION = '{"address":"127.0.0.1","port":80}'
 
 
 class Callers:
-    """The callers of one flood at the node with a process id."""
+    """The callers of one flood. `pid` is the process id of the flooded node."""
 
     def __init__(self, flood: floods.Flood, pid: int) -> None:
         self._flood, self._pid = flood, pid
@@ -109,7 +112,7 @@ class Callers:
                 await asyncio.sleep(TICK_S)
 
     async def be_impatient(self, per_cpu_s: float) -> None:
-        """Begins requests for ever; fewer if this process can't keep up."""
+        """Starts `per_cpu_s` requests per second of the node's CPU time, or fewer if this process is too slow."""
         self._patient, used_s, due = False, cpu_s([self._pid]), 0.0
         while True:
             await asyncio.sleep(0 if due >= 1 else TICK_S)
@@ -121,7 +124,7 @@ class Callers:
             self._counts["given_up"] += self._flood.give_up(WAITING_MAX)
 
     async def rates(self, seconds: float) -> dict[str, float]:
-        """Lets the load settle for half of this time, and then measures for all of it."""
+        """Lets the load settle for half of `seconds`, and then measures its rates for `seconds`."""
         await asyncio.sleep(seconds / 2)
         self._counts = Counter(offered=0, served=0, refused=0)
         began, before_s = time.monotonic(), cpu_s([self._pid])
@@ -139,7 +142,7 @@ async def offer(
     options: argparse.Namespace,
     pipe: Connection,
 ) -> None:
-    """Sends the figures when the load ends. The requests stay open until the process is ended."""
+    """Runs the floods, and then sends their figures on `pipe`. The requests stay open until the process is killed."""
     port, flood, few = LOADS[load]
     callers = Callers(flood, pid)
     await flood.open(address, callers.ended, None if port == "dns" else tls)
@@ -202,7 +205,7 @@ async def answer_s(endpoint: str, tls: Tls | None) -> float:
 
 
 async def definitions(client: aio.Client) -> set[tuple[bytes, int]]:
-    """Returns the live instances. One that was removed or kept by the guard has another revision afterwards."""
+    """Returns the key and revision of each live instance. Removing or guarding an instance changes its revision."""
     found = await client.range("/services/live/instances/", prefix=True)
     return {(kv.key, kv.mod_revision) for kv in found.kvs}
 
@@ -261,7 +264,10 @@ async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> d
 
 
 def limit_connections(*flooded: str) -> None:
-    """Leaves the open files to some ports. With too few for all, a node would lower all its limits."""
+    """Lowers the connection limits of all ports but the `flooded` ones, to leave the file descriptors to those.
+
+    A node that has too few descriptors for all its limits would lower every limit.
+    """
     for port in ("client", "http", "consul", "eureka", "zookeeper", "redis"):
         name = f"COORDINATOR_LIMITS_{port.upper()}_CONNECTIONS_MAX".replace("CLIENT_", "")
         if port in flooded:
@@ -282,7 +288,7 @@ def main() -> None:
         "--factor",
         type=float,
         default=3.0,
-        help="impatient callers offer so many times the capacity",
+        help="the load that impatient callers offer, as a multiple of the capacity",
     )
     parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     options = parser.parse_args()

@@ -194,7 +194,7 @@ def main() -> None:
         result = asyncio.run(measure(options.keys[0], b"v" * options.value, options.puts))
         print(json.dumps(result, indent=2), flush=True)
         return
-    for keys in options.keys:  # in a process each, as some memory of a stopped node stays in use
+    for keys in options.keys:  # Use a new process each time, as a stopped node keeps some memory.
         arguments = ["--keys", keys, "--value", options.value, "--puts", options.puts]
         subprocess.run([sys.executable, __file__, *map(str, arguments)], check=True)
 

@@ -29,9 +29,9 @@ from tests.support.ports import find_free_ports
 
 NODES = 3
 UNANSWERED = 64
-"""Messages that are sent before the reply to the first one."""
+"""The maximum number of published messages that wait for their reply."""
 SINGLE = 100
-"""Messages whose latency is measured."""
+"""The number of messages that are sent one at a time to measure the latency."""
 START_S = 60.0
 STEP_S = 120.0
 
@@ -43,7 +43,7 @@ def encode(*words: bytes) -> bytes:
 
 @dataclass(frozen=True)
 class Result:
-    """What was measured with one system."""
+    """The measurements of one system."""
 
     name: str
     messages_per_s: float
@@ -64,7 +64,7 @@ class Counter:
         self.missing = 0
         self.done = asyncio.Event()
         self.times: list[float] = []
-        """When something arrived, while latencies are measured."""
+        """The times at which data arrived. They are only recorded while latencies are measured."""
         self.timed = False
 
     def expect(self, size: int) -> None:
@@ -139,7 +139,7 @@ async def measure(name: str, ports: Sequence[int], count: int, messages: int, si
 
 
 def wait_for(port: int) -> None:
-    """Waits until something listens."""
+    """Waits until a server listens on `port`."""
     import socket
 
     until = time.monotonic() + START_S
@@ -186,7 +186,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--subscribers", type=int, default=1_000)
     parser.add_argument("--messages", type=int, default=1_000)
-    parser.add_argument("--size", type=int, default=100, help="of a message, in bytes")
+    parser.add_argument("--size", type=int, default=100, help="size of a message, in bytes")
     options = parser.parse_args()
     arguments = (options.subscribers, options.messages, options.size)
     print(

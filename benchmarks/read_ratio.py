@@ -40,7 +40,7 @@ CLUSTERS = (NEW, WRITTEN, SHARED)
 
 @dataclass(frozen=True)
 class Load:
-    """The members that are called, counted from the leader, and the connections and callers of each."""
+    """The members that h2load calls, with 0 for the leader, and the numbers of connections and callers per member."""
 
     members: tuple[int, ...]
     connections: int
@@ -58,7 +58,7 @@ CONDITIONS = [(name, cluster) for name, load in LOADS.items() for cluster in loa
 
 
 def start(name: str, folder: Path, own_sessions: bool) -> System:
-    """Starts a system whose servers have a session each, or share that of this process and h2load."""
+    """Starts a system. Each server gets its own Linux session, or all share the session of this process and h2load."""
     popen = subprocess.Popen
 
     def spawn(*arguments: Any, **options: Any) -> Any:
@@ -104,9 +104,11 @@ async def measure(slices: int, seconds: int) -> dict[tuple[str, str, str], list[
 
 
 def main() -> None:
-    """Prints a table. Each ratio is that of two slices that followed each other."""
+    """Prints a table. Each ratio compares two consecutive slices, one of each system."""
     parser = StudyParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--slices", type=int, default=7, help="for each condition and system")
+    parser.add_argument(
+        "--slices", type=int, default=7, help="number of slices for each condition and system"
+    )
     parser.add_argument("--seconds", type=int, default=1, help="length of a slice")
     options = parser.parse_args()
     etcd_program()

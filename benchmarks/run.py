@@ -64,7 +64,10 @@ def make_parser() -> argparse.ArgumentParser:
         help="run only workloads whose names contain one of these texts, separated by semicolons",
     )
     parser.add_argument(
-        "--rounds", type=int, default=ROUNDS, help="0: only report the runs of --add"
+        "--rounds",
+        type=int,
+        default=ROUNDS,
+        help="number of rounds; with 0, only the runs of --add are reported",
     )
     parser.add_argument(
         "--seconds",
@@ -87,7 +90,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--write",
         action="store_true",
-        help="write the figures and plots of the manual; refuses less than the defaults",
+        help="write the figures and plots of the manual; needs at least the default rounds, seconds and keys",
     )
     parser.add_argument("--json", metavar="FILE", help="also write the samples to FILE")
     parser.add_argument(
@@ -151,7 +154,7 @@ def only_crashes(runs: list[Run], rows: list[str]) -> bool:
 
 
 def check_writable(runs: list[Run], rows: list[str]) -> None:
-    """Raises ValueError unless the runs will fill the manual's tables once the last has measured `rows`."""
+    """Raises ValueError unless the runs will fill the manual's tables once the last run has measured `rows`."""
     possible = cells(False, runs[0].conditions.keys, runs[0].conditions.secure)
     planned = [(row, name) for row, name in possible if row in rows and name in runs[-1].versions]
     # Some rows of the summary are not possible without h2load.

@@ -33,7 +33,7 @@ CALLERS = 64
 CLIENTS = 8
 KEYS_PER_FILL = 100
 RANDOM_BYTES = 64 << 20
-"""Content from which values are taken, so that snapshots can't compress them."""
+"""The size of the random data from which values are cut, so that snapshots can't compress them."""
 SESSION_TTL_S = 30.0
 SNAPSHOTS_INSTALLED = 5
 MISSED_VALUE_BYTES = 4_096
@@ -49,7 +49,7 @@ class Bench:
         self.pids = [node.pid for node in cluster.nodes if node.pid is not None]
 
     def connect(self, number: int | None = None) -> aio.Client:
-        """Returns a client; with a number, one that starts with the node of that number."""
+        """Returns a client. If `number` is given, the client tries the node with that number first."""
         if number is None:
             return aio.connect(self.endpoints)
         at = number % len(self.endpoints)
@@ -182,7 +182,7 @@ async def by_still_keys(counts: Sequence[int], value: int) -> None:
 async def between_snapshots(bench: Bench, client: aio.Client, value: int) -> list[str]:
     """Writes 1,000 keys again and again, from the end of a snapshot to the end of the next one.
 
-    Before, they are written until history has its full size.
+    Before the measurement, the keys are written until history has its full size.
     """
     times: list[float] = []
     content = os.urandom(RANDOM_BYTES)

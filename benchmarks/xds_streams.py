@@ -33,7 +33,7 @@ from tests.support.waiting import until
 SERVICE = "payments"
 TIMEOUT_S = 120.0
 CHANGES = 10
-"""In one slice."""
+"""The number of changes in one time slice."""
 FIRST_PORT = 30_000
 """Each change gives the first instance the next port."""
 RATIO_MAX = 2.0
@@ -72,12 +72,12 @@ class Side:
         await until(self._is_current, TIMEOUT_S)
 
     async def change(self) -> None:
-        """Makes the changes of a slice, each when all followers have the one before."""
+        """Makes the changes of one slice. After each change, it waits until all followers have received it."""
         for _ in range(CHANGES):
             self._changes += 1
             await self._put(0, FIRST_PORT + self._changes)
             await until(self._is_current, TIMEOUT_S)
-        # For the last acknowledgements.
+        # Give the nodes time to process the last acknowledgements.
         await asyncio.sleep(0.5)
 
     def change_ms(self, idle_cores: float) -> float:
@@ -136,7 +136,8 @@ async def measure(first: Cluster, second: Cluster, options: argparse.Namespace) 
             busy.busy_for_s += passed_s
             resting.resting_s += sum(times_s[3:])
             resting.resting_for_s += passed_s
-        # Views cost more at rest, as they probe a silent connection. Changes replace these probes.
+        # Views cost more at rest, as they probe a silent connection. They don't probe while changes arrive, so the
+        # lower idle cost is the baseline for both sides.
         idle_cores = min(side.resting_s / side.resting_for_s for side in (streams, views))
         streams_ms, views_ms = streams.change_ms(idle_cores), views.change_ms(idle_cores)
         ratio = streams_ms / views_ms
@@ -148,13 +149,19 @@ async def measure(first: Cluster, second: Cluster, options: argparse.Namespace) 
 def main() -> None:
     """Prints one line of JSON."""
     parser = StudyParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--followers", type=int, default=1_000, help="of each kind")
+    parser.add_argument(
+        "--followers", type=int, default=1_000, help="number of streams, and of views"
+    )
     parser.add_argument("--instances", type=int, default=20)
-    parser.add_argument("--slices", type=int, default=6, help="of each kind")
-    parser.add_argument("--no-acknowledgements", action="store_true", help="to see what they cost")
+    parser.add_argument("--slices", type=int, default=6, help="time slices for each cluster")
+    parser.add_argument(
+        "--no-acknowledgements",
+        action="store_true",
+        help="don't acknowledge xDS updates, to show what acknowledgements cost",
+    )
     options = parser.parse_args()
     logging.disable(logging.WARNING)
-    gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
+    gc.disable()  # Real programs have separate heaps, without common GC pauses.
     with (
         tempfile.TemporaryDirectory() as folder,
         closing(Cluster(Path(folder) / "streams")) as first,

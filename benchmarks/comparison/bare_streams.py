@@ -37,7 +37,7 @@ from coordinator_common.http2.frames import (
 from coordinator_common.http2.header_compression import encode_block
 
 PREFIX_BYTES = 5
-"""The prefix of every gRPC message."""
+"""The size of the prefix that precedes every gRPC message."""
 GIVEN_BACK_BYTES = 1 << 29
 """The connection's flow-control window is enlarged each time this many bytes have arrived."""
 

@@ -22,7 +22,7 @@ class Client(Protocol):
     async def prepare(self, keys: list[str], value: bytes) -> None: ...
 
     async def fill(self, keys: list[str], value: bytes) -> None:
-        """Like `prepare`, but with many keys in one write if possible, all below one key."""
+        """Like `prepare`, but creates many keys in one write if possible. All keys must have the same parent."""
         ...
 
     async def put(self, key: str, value: bytes) -> object: ...
@@ -94,7 +94,8 @@ class Background:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        # The traceback of a cancelled task leads back here, and only a long collection would free such cycles.
+        # Break the reference cycles through the tasks' tracebacks, which only a slow, full garbage collection would
+        # free.
         self._tasks.clear()
 
 

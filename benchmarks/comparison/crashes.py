@@ -29,15 +29,21 @@ from coordinator_client import aio
 
 CRASHED = "a crashed program leaves a caller's list"
 PROGRAMS, KILLS = 12, 5
-"""Most programs live on. If a service loses most of its instances at once, Coordinator's guard keeps them listed."""
+"""How many programs are started, and how many of them are killed.
+
+Most survive, because Coordinator's guard keeps instances listed if a service loses most of them at once.
+"""
 CYCLE_S = 10.0
-"""The longest period of keep-alives or checks. The kills are spread evenly over it, as their moment matters."""
+"""The longest interval between keep-alives or checks of any system.
+
+The kills are spread evenly over this interval, because the result depends on when in it a program dies.
+"""
 TIMEOUT_S = 120.0
 
 Command = list[str]
 """The command of a program, without its last argument, which is the id of its instance."""
 Lists = AsyncIterator[set[str]]
-"""The ids that a caller lists: at first, and after each change."""
+"""Yields the instance ids that a caller lists, initially and after each change."""
 
 _COORDINATOR = """
 import signal, sys, coordinator_client
@@ -139,7 +145,7 @@ class Way:
     prepare: Callable[[Any], Awaitable[tuple[Command, Lists]]]
     client: str
     settings: str
-    """For the manual, like `client`."""
+    """`client` and `settings` are descriptions for the table in the manual."""
 
 
 WAYS = {
@@ -156,7 +162,7 @@ WAYS = {
 
 
 async def measure_crashes(system: Servers) -> Sample:
-    """The result is the median of the killed programs' times, in seconds."""
+    """Returns the median time until a killed program is no longer listed, in seconds."""
     times_s = await times_until_gone(*await WAYS[system.name].prepare(system))
     return Sample(statistics.median(times_s))
 
@@ -164,7 +170,8 @@ async def measure_crashes(system: Servers) -> Sample:
 async def times_until_gone(command: Command, lists: Lists) -> list[float]:
     """Starts programs and kills some; returns the time from each kill until a list lacks the program.
 
-    Raises an ExceptionGroup if one of these ends or leaves the list before its kill, and TimeoutError.
+    Raises an ExceptionGroup if a program ends or leaves the list before it is due to be killed. Raises TimeoutError if
+    the measurement takes too long.
     """
     came: dict[str, asyncio.Event] = defaultdict(asyncio.Event)
     left: dict[str, asyncio.Event] = defaultdict(asyncio.Event)
@@ -194,7 +201,7 @@ async def times_until_gone(command: Command, lists: Lists) -> list[float]:
             following = tasks.create_task(follow())
             for id in (f"p{number}" for number in range(PROGRAMS)):
                 programs[id] = await asyncio.create_subprocess_exec(*command, id, stdout=DEVNULL)
-            # Each lives for a whole cycle first, so that all have started before the first is killed.
+            # Each program lives for a whole cycle first, so that all have started before the first is killed.
             lives_s = [CYCLE_S * (1 + (number + 0.5) / KILLS) for number in range(KILLS)]
             crashes = [
                 tasks.create_task(crash(id, programs[id], life_s))

@@ -2,7 +2,7 @@
 
 Each of these is inserted into a hand-written page, between the comments `BEGIN` and `END`. The table of crashed
 programs begins with `BEGIN_CRASHES` and names the run that it comes from, so that it can be measured and written alone.
-So does the table of headline figures, which are those of the secure mode; it begins with `BEGIN_SECURE`.
+The same holds for the table of headline figures, which are measured in the secure mode and begin with `BEGIN_SECURE`.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ SUMMARY = {
     "memory per node, 100,000 keys of 128 B": "Memory of a node with 100,000 keys",
     "idle CPU of three nodes": "CPU use of three idle nodes",
 }
-"""The rows that users choose by, with their titles in the manual."""
+"""The rows that matter most for choosing a system, with their titles in the manual."""
 HEADLINES = (
     "put, 64 callers",
     "linearizable get, 64 callers",
@@ -211,7 +211,7 @@ def write_secure(results: Results, units: Mapping[str, str], facts: list[str], r
 
 
 def write_pages(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
-    """Replaces the plain figures in the pages below the root of the project. `facts`: those of `facts_of`."""
+    """Replaces the figures of the plain mode in the pages below `root`. `facts` is the result of `facts_of`."""
     run = "\n".join(f"- {fact}" for fact in facts[:-1])
     plots = [f"![{plot.title}](../images/benchmarks/{plot.file})" for plot in FIGURES]
     caption = _caption("Plain mode: no TLS and no authentication.", facts)

@@ -130,7 +130,7 @@ class EtcdClient(Background):
         await self._follow(create, [{}, 0, 1], take)
 
     async def watch_names(self, prefix: str, changed: Callable[[set[str]], None]) -> None:
-        """Starts to call `changed` with the names of the keys below an empty prefix, after each change."""
+        """Calls `changed` with the names of all keys below `prefix` after each change. No such key may exist yet."""
         names: set[str] = set()
 
         def take(_: int, event: Any) -> None:

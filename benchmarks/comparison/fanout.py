@@ -125,7 +125,7 @@ class FanOut:
                 first += count
 
     async def _know_key(self, client: Client) -> None:
-        """Raises RuntimeError if the client's member lacks the key, because its watchers would see the put."""
+        """Raises RuntimeError if the client's member lacks the key, because watchers would then see its creation."""
         if await client.get_local(self._key) is None:
             raise RuntimeError("the key does not exist yet")
 
@@ -155,7 +155,7 @@ class FanOut:
     async def pace(self, puts: int, per_s: float) -> Sample:
         """Puts at a low rate; the result is the median time from a put until a watcher receives its event, in ms."""
         delivery = self._delivery
-        # Wait until work that earlier watchers, and the start of these, have caused is done.
+        # Wait until the servers have cleaned up after earlier watchers, and have finished starting the new ones.
         await asyncio.sleep(CALM_S)
         before = cpu_s(self._system.processes)
         next_s = time.perf_counter()

@@ -28,16 +28,16 @@ from coordinator_common.http2.header_compression import encode_block
 from coordinator_common.http2.messages import PREFIX_BYTES, message_prefix
 from coordinator_common.tls import Tls
 
-# It needs epoll. Type checkers for other systems skip the rest.
+# This module needs epoll. Type checkers for other systems skip the rest.
 assert sys.platform == "linux"
 
 LARGE, CHANGING = "large", "changing"
-"""The services that are read."""
+"""The names of the services that the floods read."""
 CONNECTIONS = 30
 UNSENT_BYTES_MAX = 1 << 20
-"""A connection with more to send gets no further request."""
+"""No further request is started on a connection that has more unsent bytes than this."""
 SMALL_BYTES_MAX = 200
-"""Longer messages of a watch are parts of its snapshot."""
+"""A watch message that is longer than this is assumed to be a part of the snapshot, and is not parsed."""
 
 _GREETING = (
     frames.PREFACE
@@ -54,7 +54,7 @@ _INDEX = re.compile(rb"x-consul-index: (\d+)")
 Ended = Callable[[bool], None]
 """Called for each request, with whether it was served."""
 Outcome = tuple[bool, bool] | None
-"""Whether a request was served, and whether its socket is used again; None: more must arrive."""
+"""Whether a request was served, and whether its socket can be reused. None means that the reply is incomplete."""
 
 
 class Call:
@@ -75,7 +75,7 @@ class Call:
         )
 
     def on(self, stream_id: int) -> bytes:
-        """Returns its frames."""
+        """Returns the HTTP/2 frames that make this call on the stream `stream_id`."""
         pack, flags = frames.FRAME_HEADER.pack, 0 if self.watch else frames.END_STREAM
         head = pack(len(self.head) << 8 | frames.HEADERS, frames.END_HEADERS, stream_id)
         body = pack(len(self.body) << 8 | frames.DATA, flags, stream_id)
@@ -99,7 +99,7 @@ class _Http2(asyncio.Protocol):
         self._call, self._ended = call, ended
         self._ids = itertools.count(1, 2)
         self._open: dict[int, bytearray] = {}
-        """What each stream has received of its current message; for a unary call, only the first byte."""
+        """The received bytes of each stream's current message. A unary call keeps only one byte per frame."""
         self._held = b""
         self._came = 0
         self._out: list[bytes] = []
@@ -188,7 +188,7 @@ class Flood:
     _ALPN: tuple[str, ...] = ()
 
     async def open(self, address: str, ended: Ended, tls: Tls | None) -> None:
-        """Prepares what requests share."""
+        """Sets up the address and the TLS context that all requests share."""
         host, _, port = address.rpartition(":")
         self._address, self._ended = (host, int(port)), ended
         self._context: ssl.SSLContext | None = None
@@ -204,11 +204,14 @@ class Flood:
         raise NotImplementedError
 
     def give_up(self, waiting_max: int) -> int:
-        """Closes the sockets of the oldest unanswered requests, if each has its own; returns how many."""
+        """Abandons the oldest unanswered requests beyond `waiting_max`, and returns their number.
+
+        This only applies to floods in which each request has its own socket.
+        """
         return 0
 
     def close(self) -> None:
-        """Closes all its connections."""
+        """Closes all connections of the flood."""
         raise NotImplementedError
 
 
@@ -237,7 +240,7 @@ class Calls(Flood):
 
 
 class _Encryption:
-    """The TLS of one connection, which holds a request back until the handshake is complete. It never resumes."""
+    """The TLS state of one connection, without session resumption. It buffers a request until the handshake is done."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._engine = TlsEngine(context, "localhost")
@@ -254,7 +257,7 @@ class _Encryption:
 
 
 class _Exchange:
-    """A request on a socket of its own, which has carried `earlier` ones."""
+    """A request that has a socket to itself. `earlier` is the number of requests that the socket carried before."""
 
     __slots__ = ("earlier", "received", "socket", "tls", "unsent")
 
@@ -266,9 +269,9 @@ class _Exchange:
 
 
 class _SocketFlood(Flood):
-    """Requests that need a socket each: an idle one, or else a new one.
+    """A flood in which each request needs its own socket. It reuses an idle socket, or else opens a new one.
 
-    It uses plain sockets, as asyncio's transports cost as much as a node's answer.
+    It uses plain sockets, as asyncio's transports would take as much CPU time as the node needs to answer.
     """
 
     _KIND = socket.SOCK_STREAM
@@ -287,7 +290,7 @@ class _SocketFlood(Flood):
         raise NotImplementedError
 
     def give_up(self, waiting_max: int) -> int:
-        self._serve()  # An answer that has arrived counts, however late this process is.
+        self._serve()  # Count the answers that have arrived, however late this process reads them.
         excess = max(len(self._waiting) - waiting_max, 0)
         for _ in range(excess):
             self._waiting.popitem(last=False)[1].socket.close()
@@ -336,7 +339,8 @@ class _SocketFlood(Flood):
             else:
                 exchange.socket.close()
             ended.append(served)
-        # Only now, as a new request may get the number of a socket that was closed.
+        # Run the callbacks after the loop, because they start new requests, which may reuse a closed socket's
+        # descriptor.
         for served in ended:
             self._ended(served)
 
@@ -359,7 +363,7 @@ class _SocketFlood(Flood):
 
 
 class Gets(_SocketFlood):
-    """Gets over gRPC. Without `reuse`, each has a new connection."""
+    """Reads of one key over gRPC. Without `reuse`, each read opens a new connection."""
 
     _ALPN = ("h2",)
 
@@ -381,7 +385,7 @@ class Gets(_SocketFlood):
 
 
 class Hellos(_SocketFlood):
-    """New connections that all send the same ClientHello, and end when the node has answered it with its own."""
+    """New connections that all send the same ClientHello, and end when the node has answered with a ServerHello."""
 
     _ALPN = ("h2",)
     _HANDSHAKE_RECORD = 22
@@ -442,7 +446,7 @@ class Znodes(_SocketFlood):
 
 
 class Messages(_SocketFlood):
-    """Redis's PUBLISH."""
+    """A flood of Redis PUBLISH commands."""
 
     def _request(self, earlier: int) -> bytes:
         return b"*3\r\n$7\r\nPUBLISH\r\n$5\r\nflood\r\n$1\r\nx\r\n"
@@ -466,7 +470,7 @@ class DnsDatagrams(_SocketFlood):
 
 
 class DnsStreams(DnsDatagrams):
-    """The same over TCP."""
+    """Queries for the addresses of a service, over TCP."""
 
     _KIND = socket.SOCK_STREAM
 

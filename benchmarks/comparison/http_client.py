@@ -15,7 +15,7 @@ class Response(NamedTuple):
     """A response that was read to its end."""
 
     head: bytes
-    """In lower case."""
+    """The status line and the headers, in lower case."""
     body: bytes
 
     @property

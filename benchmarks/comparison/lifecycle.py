@@ -25,7 +25,7 @@ def key_of(number: int) -> str:
 
 
 async def first_write(system: System, began_s: float) -> Sample:
-    """The result is the time from the start of the first process to an acknowledged write, in seconds."""
+    """Returns the time from the start of the first process to an acknowledged write, in seconds."""
     client = await system.connect()
     await until(lambda: client.prepare(["/kept"], b""))
     elapsed_s = time.perf_counter() - began_s
@@ -34,7 +34,7 @@ async def first_write(system: System, began_s: float) -> Sample:
 
 
 async def idle(system: System, calm_s: float, seconds: float) -> Sample:
-    """The result is the CPU time of all servers without requests, in percent of a core."""
+    """Returns the CPU time of all servers without requests, in percent of a core."""
     await asyncio.sleep(calm_s)
     before, began = cpu_s(system.processes), time.perf_counter()
     await asyncio.sleep(seconds)

@@ -17,7 +17,7 @@ from benchmarks.comparison.systems import MEMBERS, System, until
 PERIOD_S = 0.01
 STEADY_S = 1.0
 ATTEMPT_S = 0.3
-"""After this time without an answer, a client that only knows one member is replaced by one for the next member."""
+"""The timeout of one attempt for a client that knows only one member. The writer then tries the next member."""
 OPEN_TIMEOUT_S = 1.0
 CLOSE_TIMEOUT_S = 2.0
 OUTAGE_S_MAX = 90.0
@@ -32,7 +32,7 @@ class Writer:
     def __init__(self, system: System, leader: int, attempt_s: float) -> None:
         self.acknowledged_s: list[float] = []
         self.latencies_s: list[float] = []
-        """Of each acknowledged write, from its first attempt."""
+        """The latency of each acknowledged write, measured from its first attempt."""
         self._attempt_s = attempt_s
         self._system = system
         # A client that only knows one member starts with one that is not killed or paused.
@@ -76,7 +76,7 @@ class Writer:
         self._member = (self._member + 1) % MEMBERS
         client, self._client = self._client, None
         if client is not None:
-            # Not awaited, because a paused member may never close its connections.
+            # The client is closed in the background, because a paused member may never close its connections.
             closing = asyncio.create_task(close_in_time(client))
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
@@ -102,7 +102,7 @@ async def close_in_time(client: Client) -> None:
 
 
 def longest_gap_s(times: list[float], from_s: float) -> float:
-    """Returns the longest time without an acknowledgement, of those that end after a given time."""
+    """Returns the longest gap between two acknowledgements, among the gaps that end after `from_s`."""
     return max(
         (after - before for before, after in itertools.pairwise(times) if after > from_s),
         default=0.0,
@@ -145,7 +145,7 @@ async def measure_outage(system: System, sign: signal.Signals) -> Sample:
                 await asyncio.sleep(max(0.0, began + PAUSE_S - time.monotonic()))
             gap = longest_gap_s(writer.acknowledged_s, began)
         finally:
-            # First, because closing the clients may need the paused member.
+            # Resume the member before the clients are closed, because closing them may need its answer.
             if sign == signal.SIGSTOP:
                 os.kill(pid, signal.SIGCONT)
     if sign == signal.SIGKILL:

@@ -59,13 +59,13 @@ class Scale:
     """Length of each loop, in seconds."""
     quick: bool
     many_keys: int
-    """Number of keys for memory and recovery, which are not measured if `quick` is set."""
+    """The number of keys with which memory and recovery are measured. That is skipped if `quick` is set."""
     secure: bool = False
     began_s: float = 0.0
     """The time at which the cluster was started."""
 
     def loops_s(self, count: int, least_s: float) -> float:
-        """Returns the length of a period that lasts as long as several loops."""
+        """Returns the duration of `count` loops, but at least `least_s` seconds."""
         return max(count * self.seconds, least_s)
 
 
@@ -104,7 +104,7 @@ async def run_unary_calls(system: System, scale: Scale, rows: list[str]) -> Foun
     if APART in rows:
         found[APART, system.name] = [await watched_apart(system, scale.seconds)]
     if ECHO in rows and system.grpc_host:
-        # The gRPC server alone, measured at about the same time.
+        # Also measure the gRPC server by itself, at about the same time as the calls above.
         found[ECHO, system.name] = [await measure_echo(system.grpc_host, scale.seconds)]
     return found
 
@@ -118,13 +118,13 @@ async def run_users(system: System, scale: Scale, rows: list[str]) -> Found:
 class _Watching:
     watchers: int
     puts: int | None = None
-    """Maximum number of puts; None: as many as possible in the time of a loop."""
+    """The maximum number of puts. None means as many as fit in the duration of a loop."""
     per_s: float | None = None
-    """Puts per second; None: as fast as the events are delivered."""
+    """The number of puts per second. None means as fast as the events are delivered."""
 
 
 WATCHING = {
-    # First, because work that ended watches leave behind would affect the result.
+    # This row comes first, because the cleanup after the watches of other rows would affect its result.
     "put to event, 1,000 watchers, 2 puts/s": _Watching(1_000, puts=20, per_s=2.0),
     "events to 100 watchers": _Watching(100),
     "events to 1,000 watchers": _Watching(1_000),
@@ -256,7 +256,7 @@ class Group:
     units: dict[str, str]
     """The unit of each row."""
     run: Callable[[Any, Scale, list[str]], Awaitable[Found]]
-    """Takes one of `systems`."""
+    """The function that measures the rows. Its first argument is a running system from `systems`."""
     systems: Mapping[str, Callable[[Path], Servers]] = field(default_factory=lambda: SYSTEMS)
 
 
@@ -283,7 +283,8 @@ def _plain_groups(quick: bool, many_keys: int) -> list[Group]:
     lifetime = {START: "s", IDLE: "% of a core", MEMORY.format(some_keys(quick)): "MiB"}
     if not quick:
         lifetime |= {MEMORY.format(many_keys): "MiB", RECOVERY.format(many_keys): "s"}
-    # The time of a crash depends on the settings of each system, so no shorter run can measure it.
+    # A quick run skips this group: the time to detect a crash depends on each system's settings, and can't be
+    # shortened.
     crashes = Group({CRASHED: "s"}, run_crashes, {name: way.start for name, way in WAYS.items()})
     return [
         Group(dict.fromkeys(LOOPS, "ops/s"), run_loops),
@@ -293,7 +294,7 @@ def _plain_groups(quick: bool, many_keys: int) -> list[Group]:
         Group(sessions, run_sessions),
         *([] if quick else [crashes]),
         Group(dict.fromkeys(OUTAGES, "s"), run_outages),
-        # A cluster for each, as a system may remember which member was sick.
+        # Each row gets its own cluster, because a system may remember which member had a faulty disk.
         *(Group({row: "s"}, run_sick_disk, sick_disk.ON_DELAYED_DISKS) for row in SICK_DISKS),
         Group(lifetime, run_lifecycle),
         Group(ZNODE_UNITS, run_znodes, OF_ZOOKEEPER),
@@ -321,7 +322,7 @@ def cells(quick: bool, many_keys: int, secure: bool = False) -> list[tuple[str, 
 
 
 def measured(name: str, group: Group) -> bool:
-    """Returns whether a group is measured on a system. With grpcio's server, only unary calls are."""
+    """Returns whether a group is measured on a system. With grpcio's server, only unary calls are measured."""
     if name not in group.systems:
         return False
     if group.run is run_users:
@@ -332,7 +333,7 @@ def measured(name: str, group: Group) -> bool:
 
 
 def measure(name: str, rows: list[str], scale: Scale) -> Found:
-    """Measures rows on a system. Each group gets a new cluster, and a new process without the garbage of others."""
+    """Measures rows on a system. Each group gets a new cluster, and a new process with a clean heap."""
     found: Found = {}
     for group in groups(scale.quick, scale.many_keys, scale.secure):
         wanted = [row for row in group.units if row in rows and measured(name, group)]

@@ -17,15 +17,15 @@ from coordinator_client._transport.failures import Failure
 from coordinator_client.pb import session_pb2, watch_pb2
 
 EVENTS_MAX = 100
-"""For each program; at rest, they cover more than two minutes."""
+"""The number of events that are kept for each program. For an idle program, they cover more than two minutes."""
 BEFORE_S, AFTER_S = 60.0, 5.0
-"""The time around a removal or a late change that is shown."""
+"""How many seconds of a trace are shown before and after a removal or a late change."""
 TICK_S, LAG_S_MIN = 0.1, 0.5
 
 Event = tuple[float, str, str | None]
-"""When, what, and a detail."""
+"""The time of an event, its description, and an optional detail."""
 _events = ContextVar[deque[Event]]("events")
-"""Those of the running program. Its tasks and connections inherit them."""
+"""The events of the running program. Its tasks and connections inherit this context variable."""
 
 
 def _note(what: str, detail: str | None) -> None:
@@ -80,7 +80,7 @@ class _Wire(http2_async.Wire):
 
 
 class Traces:
-    """Those of one process, in which it makes the library record them."""
+    """The traces of all programs in one process. Creating it patches the client library to record them."""
 
     def __init__(self) -> None:
         patch.object(keepalive_pool, "KeepAlive", _KeepAlive).start()

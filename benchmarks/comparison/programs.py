@@ -41,7 +41,7 @@ CONNECT_S = 20.0
 CALL_S = 10.0
 ATTEMPT_PAUSE_S = 0.05
 STARTING_MAX = 16
-"""Programs of one process that start at the same time."""
+"""The maximum number of programs that one process starts concurrently."""
 SHARED = "shared"
 """The service that all programs follow."""
 INSTANCES_PER_SERVICE = 5
@@ -62,24 +62,24 @@ WATCH = Method("/etcdserverpb.Watch/Watch", watch_pb2.WatchRequest, watch_pb2.Wa
 
 @dataclass(frozen=True)
 class Fleet:
-    """What all programs have in common."""
+    """The settings that all programs share."""
 
     minimal: bool
-    """Whether they are minimal clients of etcd's API, instead of using the library."""
+    """Whether the programs are minimal clients of etcd's API, instead of using the library."""
     endpoints: Sequence[str]
     count: int
     grace_s: float
     tls: Tls | None
 
     def services_of(self, number: int) -> tuple[str, list[str]]:
-        """Returns the service of a program, and those that it follows."""
+        """Returns the service that a program provides, and the services that it follows."""
         services = max(self.count // INSTANCES_PER_SERVICE, 1)
         own, *others = (f"s{(number + step) % services}" for step in range(3))
         return own, [*others, SHARED]
 
 
 class EtcdProgram:
-    """A client of etcd's API with one connection, which moves to another member when that fails."""
+    """A client of etcd's API with one connection, which moves to another member when the connection fails."""
 
     def __init__(self, endpoints: Sequence[str], tls: Tls | None) -> None:
         # As in the library, each client has one TLS context for all its connections.
@@ -125,7 +125,7 @@ class EtcdProgram:
         )
 
     async def create(self, key: str) -> None:
-        """Writes a key once. It tries the members in turn, and waits for none that hangs or has no leader."""
+        """Creates a key exactly once. Tries the members in turn, without waiting for a hung or leaderless member."""
         absent = kv_pb2.Compare(key=key.encode(), target=kv_pb2.Compare.CREATE, create_revision=0)
         put = kv_pb2.RequestOp(request_put=kv_pb2.PutRequest(key=key.encode(), value=INSTANCE))
         request, done = kv_pb2.TxnRequest(compare=[absent], success=[put]), asyncio.Event()
@@ -142,7 +142,7 @@ class EtcdProgram:
                 return
 
     async def register(self, keys: Sequence[str]) -> None:
-        """Writes keys under a lease, keeps that alive, and writes them again if it ends."""
+        """Writes keys under a lease, and keeps the lease alive. If the lease expires, the keys are written again."""
 
         async def grant() -> int:
             while True:
@@ -210,7 +210,7 @@ class EtcdProgram:
             await self._leave(link, backoff)
 
     async def close(self) -> None:
-        """Ends its work and its connections."""
+        """Cancels the program's tasks, and closes its connections."""
         for task in self._tasks:
             task.cancel()
         for link in self._links:
@@ -218,7 +218,7 @@ class EtcdProgram:
 
 
 class Programs:
-    """Those of one process. The study calls the public methods."""
+    """The programs that run in one process. The study calls the public methods."""
 
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
@@ -282,11 +282,14 @@ class Programs:
         return self._traces.around(number, moment)
 
     async def last_to_see(self, timeout_s: float) -> tuple[float, int]:
-        """Returns when the last program saw the new instance of the shared service, or infinity, and its number."""
+        """Returns when the last program saw the new instance of the shared service, and that program's number.
+
+        The time is infinite if a program has not seen the instance within `timeout_s`.
+        """
         deadline = time.monotonic() + timeout_s
         while (
             len(self._seen_at) < len(self._numbers) and time.monotonic() < deadline
-        ):  # no cost for programs
+        ):  # Polling adds no work to the programs.
             await asyncio.sleep(0.1)
         seen_at, self._seen_at = self._seen_at, {}
         times = ((seen_at.get(number, math.inf), number) for number in self._numbers)
@@ -308,7 +311,7 @@ class Programs:
 
 
 def _break_connection(descriptor: int) -> bool:
-    """Returns whether the descriptor is that of a TCP connection."""
+    """Shuts the descriptor down if it is a TCP connection, and returns whether it was one."""
     with contextlib.suppress(OSError):
         found = socket.socket(fileno=descriptor)
         try:
@@ -321,7 +324,7 @@ def _break_connection(descriptor: int) -> bool:
 
 
 def serve(fleet: Fleet, study: Connection) -> None:
-    """Runs programs; carries out the calls of `Programs` that the study sends, until that ends."""
+    """Runs programs, and carries out the calls of `Programs` that the study sends, until the study ends."""
 
     async def run() -> None:
         programs = Programs(fleet)
@@ -331,7 +334,7 @@ def serve(fleet: Fleet, study: Connection) -> None:
                 study.send(await getattr(programs, name)(*arguments))
         os._exit(0)
 
-    os.setsid()  # For the same share of the processors as a node; see `Spawned`.
+    os.setsid()  # This gives the process the same CPU share as a node; see `Spawned`.
     logging.disable(logging.WARNING)
-    gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
+    gc.disable()  # Real programs have separate heaps, without common GC pauses.
     uvloop.run(run())

@@ -23,7 +23,7 @@ class Registry(Servers, Protocol):
     """Servers of Consul's or Eureka's API."""
 
     async def address_of(self, api: str) -> str:
-        """Waits until the system serves; returns where its leader serves `consul` or `eureka`."""
+        """Waits until the system serves; returns the leader's address for `api`, which is `consul` or `eureka`."""
         ...
 
 
@@ -86,7 +86,7 @@ class Eureka(Spawned):
 
     async def address_of(self, api: str) -> str:
         address = f"127.0.0.1:{self._port}"
-        # Not the whole registry, which the server would then keep in its cache.
+        # Don't probe by fetching the whole registry, because the server would cache that empty answer.
         await until(lambda: _get(address, "/eureka/vips/none"), START_TIMEOUT_S)
         return address
 

@@ -69,7 +69,7 @@ async def _send(address: str, requests: list[Request]) -> list[Response]:
 async def _loop(
     system: Registry, address: str, callers: int, seconds: float, make: Callable[[int], Request]
 ) -> Sample:
-    """Measures requests after a warm-up. `make` gets a running number."""
+    """Measures requests after a warm-up. `make` builds each request from its sequence number."""
     sent = 0
 
     async def step(caller: int) -> bool:
@@ -124,7 +124,7 @@ def index_of(response: Response) -> int:
 
 
 async def _wake_queries(system: Registry, address: str, changes: int) -> Sample:
-    """The result is the median time from sending a put until a query has returned, in ms."""
+    """Returns the median time from sending a put until a query has returned, in ms."""
     times: list[float] = []
     spent = 0.0
 

@@ -31,9 +31,9 @@ class Target:
     """The target for Coordinator's result: a maximum with `at_most`, otherwise a minimum."""
 
     ratios: Mapping[str, float] = field(default_factory=dict)
-    """By system, the target for the ratio of Coordinator's result to that system's."""
+    """Maps each other system to the target for Coordinator's result divided by that system's result."""
     limit: float | None = None
-    """In the unit of the row."""
+    """An absolute target, in the unit of the row."""
     figure: str = "value"
     at_most: bool = False
 

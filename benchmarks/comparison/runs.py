@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from benchmarks.comparison.report import Sample
 
 ROUNDS, SECONDS, KEYS = 3, 5.0, 1_000_000
-"""The defaults, which are also the least for figures that are published."""
+"""The defaults of a run. Figures are only published from runs with at least these values."""
 
 
 @dataclass(frozen=True)
 class Conditions:
-    """What runs must have in common to be joined."""
+    """The conditions that runs must share for their results to be joined."""
 
     machine: list[str]
     seconds: float
@@ -25,15 +25,15 @@ class Conditions:
 
 @dataclass(frozen=True)
 class Run:
-    """What one command has measured."""
+    """The results of one invocation of `make bench`."""
 
     conditions: Conditions
     versions: dict[str, str]
-    """By system, its name and version."""
+    """Maps each system to a text with its name and version."""
     date: str
     rounds: int
     samples: dict[str, dict[str, list[Sample]]]
-    """By row and system."""
+    """The samples, by row and system."""
 
 
 def check_alike(runs: Sequence[Run]) -> None:
@@ -60,9 +60,10 @@ def _rounds_of(runs: Sequence[Run]) -> Counter[tuple[str, str]]:
 def check_publishable(
     runs: Sequence[Run], needed: Iterable[tuple[str, str]], planned: Iterable[tuple[str, str]] = ()
 ) -> None:
-    """Raises ValueError if runs that are alike measure less than the defaults.
+    """Raises ValueError if the runs together measure less than the defaults. They must have passed `check_alike`.
 
-    `needed`: rows and systems. `planned`: those that the last run is about to measure.
+    `needed` lists the pairs of row and system that must be measured. `planned` lists the pairs that the last run is
+    about to measure.
     """
     given = runs[0].conditions
     if given.quick or given.seconds < SECONDS or given.keys < KEYS:

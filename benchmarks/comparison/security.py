@@ -19,7 +19,7 @@ from coordinator_common.tls import Tls, secured
 SECURE_HELP = "use TLS for clients and peers, client certificates, and a user who is not root"
 ROOT, USER = "root", "app"
 DNS_USER = "dns"
-"""Coordinator's DNS shows what this user may discover."""
+"""Coordinator's DNS gateway answers with the services that this user may discover."""
 PASSWORD = "a long password"
 TIMEOUT_S, RETRY_S = 60.0, 0.1
 
@@ -30,12 +30,12 @@ class Login(enum.Enum):
     NONE = enum.auto()
     CERTIFICATE = enum.auto()
     TOKEN = enum.auto()
-    """For h2load, which can't present a certificate. The nodes then don't ask clients for one."""
+    """A token login is used for h2load, which can't present a certificate. The nodes then don't ask clients for one."""
 
 
 @dataclass(frozen=True)
 class Credentials:
-    """What a client needs to act as a user."""
+    """The TLS files and the token that a client needs to act as a user."""
 
     tls: Tls | None = None
     token: str = ""
@@ -45,7 +45,7 @@ PLAIN = Credentials()
 
 
 def issue(folder: Path, name: str, *, node: bool = False) -> Tls:
-    """Creates a certificate for a user or a node of the cluster in a folder, and its authority if that is missing."""
+    """Creates a certificate for a user or a node of the cluster in `folder`. Also creates the CA if there is none."""
     from coordinator.tools.certs.authority import Use, create_authority  # slow to import
 
     place = CertificateFolder(folder / FOLDER)

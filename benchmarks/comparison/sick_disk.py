@@ -17,10 +17,10 @@ from benchmarks.comparison.systems import SYSTEMS, System
 
 WARM_UP_S = 3.0
 USUAL_S = 2.0
-"""The usual latency is the median of this time before the fault."""
+"""The length of the period before the fault whose median latency counts as normal."""
 SLOW_SYNC_S = 0.3
 SLOW_ATTEMPT_S = 3.0
-"""Replaces `outage.ATTEMPT_S`, within which no write could succeed on the slow disk."""
+"""The timeout of one attempt on a slow disk, where no write could succeed within `outage.ATTEMPT_S`."""
 RECOVERED_RATIO = 3
 SLICE_S = 0.5
 RECOVERED_SLICES = 6
@@ -66,7 +66,7 @@ async def _write_through(
 
 
 async def measure_hung_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
-    """The result is the longest gap of writes while no sync of the leader returns, in seconds."""
+    """Returns the longest gap of writes while no sync of the leader returns, in seconds."""
     writer, began = await _write_through(servers, math.inf, fault_s, ATTEMPT_S)
     ended = began + fault_s
     times = [*(at for at in writer.acknowledged_s if at < ended), ended]
@@ -75,7 +75,7 @@ async def measure_hung_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
 
 
 async def measure_slow_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
-    """The result is the time until writes are fast again, in seconds; the latencies are those during the fault."""
+    """Returns the time until writes are fast again, in seconds, with the latencies of the writes during the fault."""
     writer, began = await _write_through(servers, SLOW_SYNC_S, fault_s, SLOW_ATTEMPT_S)
     writes = [
         (at - began, latency_s)
@@ -88,9 +88,10 @@ async def measure_slow_disk(servers: OnDelayedDisks, fault_s: float) -> Sample:
 
 
 def recovery_s(writes: Sequence[tuple[float, float]], fault_s: float) -> float:
-    """Returns when the first of `RECOVERED_SLICES` slices in a row began whose median write was fast; else `fault_s`.
+    """Returns how many seconds after the start of the fault writes became fast again, or `fault_s` if they didn't.
 
-    `writes`: when each was acknowledged, counted from the start of the fault, and its latency.
+    Writes count as fast from the first of `RECOVERED_SLICES` consecutive slices with a low median latency. `writes`
+    holds the time at which each write was acknowledged, counted from the start of the fault, and its latency.
     """
     usual_s = median(latency_s for at, latency_s in writes if -USUAL_S <= at < 0)
     fast = 0

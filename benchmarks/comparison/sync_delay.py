@@ -21,14 +21,14 @@ from pathlib import Path
 from typing import TypeVar
 
 CALLS = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}
-"""By architecture, the numbers of `seccomp`, `fsync` and `fdatasync`."""
+"""The system call numbers of `seccomp`, `fsync` and `fdatasync` on each architecture."""
 PR_SET_NO_NEW_PRIVS = 38
 SET_MODE_FILTER, NEW_LISTENER = 1, 1 << 3
 LOAD_WORD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
 RECEIVE, SEND = 0xC0502100, 0xC0182101
 NOTIFICATION = struct.Struct("=QI68x")
-"""Its id, and the thread that waits."""
+"""The layout of a seccomp notification: its id, and the id of the thread that waits."""
 RESPONSE = struct.Struct("=QqiI")
 CONTINUE = 1
 POLL_MS = 5
@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 
 def _install_filter() -> int:
-    """Filters the calling thread and what it starts from now on; returns the descriptor that reports their syncs."""
+    """Installs the filter for the calling thread and its future children; returns the descriptor that reports syncs."""
     if platform.system() != "Linux" or platform.machine() not in CALLS:
         raise OSError(f"syncs can only be delayed on Linux, on {' and '.join(CALLS)}")
     seccomp, fsync, fdatasync = CALLS[platform.machine()]
@@ -59,7 +59,7 @@ def _install_filter() -> int:
 
 
 class SyncDelay:
-    """Close it after its processes have ended: from then on, their syncs would fail."""
+    """Starts processes and delays their syncs. Close it only after they have ended, or their syncs will fail."""
 
     def __init__(self) -> None:
         self._starter = ThreadPoolExecutor(1)
@@ -67,7 +67,7 @@ class SyncDelay:
         self._fault = (0, 0.0)
         self._closed = False
         self.delayed = 0
-        """How many syncs were held."""
+        """The number of syncs that were delayed."""
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
@@ -76,7 +76,7 @@ class SyncDelay:
         return self._starter.submit(spawn).result()
 
     def set(self, pid: int, delay_s: float) -> None:
-        """Makes each sync of one of these processes take this much longer, also those that already wait."""
+        """Delays each sync of the process `pid` by `delay_s`, including the syncs that are already waiting."""
         self._fault = pid, delay_s
 
     def close(self) -> None:
@@ -92,7 +92,8 @@ class SyncDelay:
         while not self._closed:
             ready = poll.poll(POLL_MS)
             pid, delay_s = self._fault
-            # A signal, or the end of its process, takes a sync back at any moment.
+            # A waiting sync can vanish at any moment, because of a signal or the end of its process. The ioctl then
+            # raises FileNotFoundError.
             if any(events & select.POLLIN for _, events in ready):
                 with contextlib.suppress(FileNotFoundError):
                     received = fcntl.ioctl(self._listener, RECEIVE, bytes(NOTIFICATION.size))

@@ -43,7 +43,10 @@ MEMBERS = 3
 HOST_VARIABLE = "COORDINATOR_GRPC_HOST"
 """Environment variable that selects the nodes' gRPC server."""
 ETCD_VARIABLE = "BENCH_ETCD"
-"""Environment variable with the path of etcd. Child processes inherit it, so that no build counts as etcd's start."""
+"""The environment variable with the path of etcd.
+
+Child processes inherit it, so that they don't build etcd while its start time is being measured.
+"""
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Debian's package of ZooKeeper, whose manifest lists its dependencies."""
 
@@ -69,7 +72,7 @@ class System(Servers, Protocol):
     grpc_host: str
     """The gRPC server of the nodes; only for Coordinator."""
     user: Credentials
-    """Those with which its clients connect."""
+    """The credentials with which the system's clients connect."""
 
     @property
     def etcd_endpoints(self) -> list[str]:
@@ -110,7 +113,7 @@ async def until(attempt: Callable[[], Awaitable[T]], timeout_s: float = START_TI
 def _enable_users_or_stop(
     system: System, folder: Path, login: Login
 ) -> tuple[Credentials, Credentials]:
-    """Like `enable_users`, for a constructor, whose caller could not stop the servers after an error."""
+    """Like `enable_users`, but stops the servers after an error, which the caller of a constructor could not do."""
     try:
         return enable_users(folder, system.etcd_endpoints[0], login)
     except BaseException:
@@ -126,7 +129,8 @@ class Coordinator:
     user: Credentials
 
     def __init__(self, folder: Path, login: Login = Login.NONE) -> None:
-        # An installation has its bytecode. Without that, as with PYTHONDONTWRITEBYTECODE, each start would compile.
+        # Compile the bytecode first, as an installation does. Otherwise, with PYTHONDONTWRITEBYTECODE, each start of a
+        # node would include compiling.
         for package in (coordinator, coordinator_client, coordinator_common):
             compileall.compile_dir(package.__path__[0], quiet=1)
         self._cluster = LocalCluster(folder)
@@ -224,7 +228,8 @@ class Spawned:
     def _spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         self._folder.mkdir(parents=True, exist_ok=True)
         with (self._folder / "servers.log").open("ab") as log:
-            # Linux shares the processors among sessions, and each node of Coordinator has one of its own.
+            # Linux divides CPU time among sessions. For fairness, each server gets its own session, like Coordinator's
+            # nodes.
             return subprocess.Popen(
                 command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True
             )
@@ -246,9 +251,9 @@ class Spawned:
 
 
 def etcd_program() -> str:
-    """Returns the current etcd, which is built at the first call; if that is not possible, the installed one."""
+    """Returns the path of the newest etcd, which the first call builds, or of the installed etcd if the build fails."""
     if ETCD_VARIABLE not in os.environ:
-        # Late, as they are large, and the processes of clients import this module.
+        # These large modules are imported late, because the client processes also import this module.
         import pytest
 
         from tests.etcd import peers

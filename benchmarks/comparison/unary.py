@@ -34,9 +34,12 @@ PUT_CPU = "server CPU per unary put"
 ECHO = "unary echo, 64 callers, h2load"
 KEY = "/bench/0"
 PREFIX_BYTES = 5
-"""The prefix of every message."""
+"""The size of the prefix that precedes every gRPC message."""
 SLACK = 0.1
-"""Allowed difference between the writes that h2load counts and those applied: it sends more before and after."""
+"""The allowed relative difference between the writes that h2load counts and the writes that were applied.
+
+h2load sends some writes before and after the period that it counts.
+"""
 
 LOOPS: dict[str, tuple[int, Callable[[EtcdClient], Step]]] = {
     "unary put, 64 callers": (64, puts),
@@ -118,7 +121,8 @@ async def blast_once(
 ) -> Sample:
     """Measures calls of one method with h2load. Raises RuntimeError if a call fails.
 
-    `read_write_count` returns the number of writes to `KEY`. `token`: that of the user; empty: none.
+    `read_write_count` returns the number of writes to `KEY`. `token` is the user's token, or empty for calls without a
+    login.
     """
     before_count = await read_write_count()
     before = cpu_s(system.processes)

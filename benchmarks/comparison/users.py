@@ -16,12 +16,12 @@ from benchmarks.comparison.unary import BLASTS, H2LOAD, KEY, blast_once
 from coordinator_client import aio
 
 OFF = "users off"
-"""Stands for the other system in the results."""
+"""The system name under which the results without authentication are reported."""
 CALLERS = 64
 PASSWORD = "a long password"
 ROLES = 10
 TURNS = (False, True, True, False)
-"""Whether authentication is on."""
+"""Whether authentication is on in each of the consecutive turns."""
 WARM_UP_S_MAX = 2.0
 
 LOOPS = {"put as a user, 64 callers": puts, "linearizable get as a user, 64 callers": gets}
@@ -29,7 +29,7 @@ BLASTS_AS_USER = {
     "unary put as a user, 64 callers, h2load": "unary put, 64 callers, h2load",
     "unary linearizable get as a user, 64 callers, h2load": "unary linearizable get, 64 callers, h2load",
 }
-"""The row with the same calls, for each row that uses h2load."""
+"""Maps each row that uses h2load to the row of `BLASTS` that makes the same calls."""
 
 
 def user_rows() -> list[str]:
@@ -38,7 +38,7 @@ def user_rows() -> list[str]:
 
 
 async def add_users(root: aio.Client) -> None:
-    """Adds ann, who may use the keys of the loops, among other roles and permissions."""
+    """Adds root and the user ann. Ann has several roles, one of which gives access to the keys of the loops."""
     await until(partial(root.add_user, "root", PASSWORD))
     await root.grant_role("root", "root")
     await root.add_user("ann", PASSWORD)
@@ -53,9 +53,9 @@ async def add_users(root: aio.Client) -> None:
 async def measure_users(
     system: System, seconds: float, rows: list[str]
 ) -> dict[str, dict[str, list[Sample]]]:
-    """Returns the samples of each row: those with users as Coordinator's, the others as those of OFF."""
+    """Returns the samples of each row, under the system's name if authentication was on, and otherwise under `OFF`."""
     found: dict[str, dict[str, list[Sample]]] = {row: {system.name: [], OFF: []} for row in rows}
-    seconds /= 2  # As each setting has two turns.
+    seconds /= 2  # Each setting is measured in two turns.
     await (await system.connect()).close()
     async with aio.connect(system.etcd_endpoints, user="root", password=PASSWORD) as root:
         await add_users(root)
@@ -69,7 +69,7 @@ async def measure_users(
             name = system.name if on else OFF
             login = {"user": "ann", "password": PASSWORD} if on else {}
             client = CoordinatorClient(system.etcd_endpoints, tls=None, **login)
-            # Logs in, and connects.
+            # This put connects and logs in before the measurement begins.
             await client.put(key_of(0), VALUE)
             for row in rows:
                 if row in LOOPS:

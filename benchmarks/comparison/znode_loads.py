@@ -24,7 +24,7 @@ OF_ZOOKEEPER: dict[str, Callable[[Path], Ensemble]] = {
 CALLERS = 64
 CHILDREN, WATCHERS, SESSIONS = 100_000, 1_000, 5_000
 QUICK_SHARE = 10
-"""A quick run has so many times fewer of them."""
+"""A quick run divides the numbers of children, watchers and sessions by this factor."""
 
 MANY_CHILDREN = "ZooKeeper's create beside 100,000 children, 64 callers"
 EVENTS = "ZooKeeper's events to 1,000 sessions"
@@ -101,7 +101,11 @@ async def measure_znodes(
 
 
 async def _events(system: Ensemble, writer: ZooKeeperClient, count: int, seconds: float) -> Sample:
-    """Each watcher has a connection, spread over the members. A write follows when all have heard the last one."""
+    """Measures how many events per second reach `count` watchers.
+
+    Each watcher has its own connection, and the connections are spread over the members. The next write starts when all
+    watchers have received the previous one.
+    """
     heard, everyone = 0, asyncio.Event()
 
     def hear(kind: int, path: str) -> None:

@@ -21,7 +21,7 @@ NO_NODE = -101
 
 
 class ZooKeeperAdapter(Background):
-    """A linearizable read is a `sync` and a read, sent together.
+    """The workloads' client for ZooKeeper. A linearizable read is a `sync` and a read, sent together.
 
     Events contain no value, so each watcher reads it, as a program would. The server sends an event once per
     connection, regardless of the number of watchers on it.

@@ -183,7 +183,7 @@ class ZooKeeperClient(asyncio.Protocol):
         return found
 
     async def set(self, path: str, value: bytes, version: int = -1) -> int:
-        """Writes a node if it has this version (-1: any); returns its new version. Raises ZooKeeperError."""
+        """Writes a node if it has this version (-1 matches any); returns its new version. Raises ZooKeeperError."""
         body = _text(path) + struct.pack("!i", len(value)) + value + struct.pack("!i", version)
         reply = await self._ask(SET_DATA, body)
         new: int = struct.unpack_from("!i", reply, VERSION_OFFSET)[0]
