@@ -11,7 +11,7 @@ from coordinator.state.results import Failure
 
 
 async def change_accounts(node: Node, change: AccountChange, deadline: float) -> int:
-    """Makes a change; returns the revision of the store."""
+    """Proposes a change of users or roles, and returns the store's revision after it."""
     outcome = await node.propose(ChangeAccounts(change), deadline)
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)

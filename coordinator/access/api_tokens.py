@@ -31,18 +31,21 @@ async def create(
 ) -> tuple[ApiToken, str]:
     """Returns a new token of a user, and its secret. Raises RequestError.
 
-    `secret`, `id`: for a token that programs have already; by default, both are random. `expires_ms`: since 1970.
+    `secret` and `id` are random by default; pass them to import a token that programs already have. `expires_ms` is the
+    expiry time in milliseconds since 1970, or 0 for a token that never expires.
     """
     if (size := len(description.encode())) > DESCRIPTION_SIZE_BYTES_MAX:
         raise too_many_bytes("the size of the description", size, DESCRIPTION_SIZE_BYTES_MAX)
-    # A hash that is quick enough for every request does not protect a short secret.
+    # Secrets must be long, because their hash is fast enough to compute for every request, and so does not protect a
+    # short secret from guessing.
     if secret and not _SECRET.fullmatch(secret):
         raise invalid("secret", "must be 22 to 256 characters of ASCII, without spaces")
     if id and (id == secret or not _ID.fullmatch(id)):
         raise invalid("id", "must be a UUID in lower case, and differ from the secret")
     secret = secret or str(uuid.uuid4())
     hash = hash_of_secret(secret)
-    # The state machine compares whole hashes, which differ if the tokens expire at different times.
+    # Check for a duplicate secret here. The state machine compares the stored hashes, which include the expiry time, so
+    # it would miss a duplicate that expires at a different time.
     if (other := node.state.accounts.token_with(hash)) and (expires_ms or other[1].expires_ms):
         raise error_of(TOKEN_EXISTS)
     hash += expires_ms.to_bytes(8) if expires_ms else b""

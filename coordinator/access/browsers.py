@@ -25,7 +25,8 @@ PAGE_TOKEN = "X-Coordinator-Page"
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 HEADERS = {
-    # A browser must neither run a value, nor let another site load it, nor show an old one.
+    # These headers keep a browser from executing a stored value, from letting another site load it, and from showing an
+    # outdated copy.
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
@@ -38,7 +39,7 @@ _PRIVATE_DOMAINS = ("localhost", "local", "internal", "home.arpa", "test")
 
 
 def page_token(node: Node) -> str:
-    """Returns the token of this cluster's pages. All members have the same one, also after a restart."""
+    """Returns the CSRF token of this cluster's web pages. It is the same on all members, and survives restarts."""
     state = node.state
     return hmac.digest(state.accounts.secret, b"page %d" % state.cluster_id, hashlib.sha256).hex()
 
@@ -58,7 +59,10 @@ def check_page(node: Node, method: str, headers: Mapping[str, str]) -> None:
 
 
 def check_name(node: Node, headers: Mapping[str, str], names: Sequence[str]) -> None:
-    """Raises RequestError if a browser uses a name that an attacker may own. `names`: the setting `http_names`."""
+    """Raises RequestError if a browser uses a host name that an attacker may own.
+
+    `names` is the setting `http_names`.
+    """
     if node.state.accounts.enabled or not _may_be_browser(headers):
         return
     name = _name_in(headers.get("Host", ""))
@@ -74,7 +78,7 @@ def check_name(node: Node, headers: Mapping[str, str], names: Sequence[str]) -> 
 
 
 def is_foreign(method: str, headers: Mapping[str, str]) -> bool:
-    """Returns whether a request breaks one of the rules, at a server that has neither pages nor names of its own."""
+    """Returns whether a request breaks one of this module's rules, for a server without web pages or host names."""
     if method not in SAFE_METHODS and ("Origin" in headers or "Sec-Fetch-Site" in headers):
         return True
     return _may_be_browser(headers) and not _is_private(_name_in(headers.get("Host", "")))
@@ -96,7 +100,7 @@ def _name_in(host: str) -> str:
 def _is_private(name: str) -> bool:
     """Returns whether a name or address can't be pointed at this node by an attacker."""
     if "." not in name or name.endswith(tuple(f".{domain}" for domain in _PRIVATE_DOMAINS)):
-        # Without a dot: a name that the network of this machine completes, or an IPv6 address.
+        # A name without a dot is either resolved within the local network, or is an IPv6 address.
         return True
     try:
         ipaddress.ip_address(name)

@@ -41,13 +41,13 @@ _ACCESS = {Access.READ: "read", Access.WRITE: "write", Access.READ_WRITE: "read 
 
 
 def change(action: str, **details: str) -> Event:
-    """Returns an administrative call."""
+    """Returns the audit event for an administrative call."""
     named = tuple((name, short(text)) for name, text in details.items())
     return Event(kind=CHANGE, action=action, details=named)
 
 
 def change_of_keys(action: str, key: bytes, end: bytes | None, **details: str) -> Event:
-    """Returns an administrative call that concerns keys."""
+    """Returns the audit event for an administrative call that concerns a key or a range of keys."""
     event = change(action, **details)
     return Event(
         kind=CHANGE,
@@ -59,9 +59,9 @@ def change_of_keys(action: str, key: bytes, end: bytes | None, **details: str) -
 
 
 def describe_command(command: ClientCommand) -> Event:
-    """Returns the administrative call that proposes a command for which the role root is needed.
+    """Returns the audit event for a command that needs the role root.
 
-    Raises RequestError for one without a case here, which is then not proposed.
+    Raises RequestError for a command that this function does not know, so that no such command is proposed unaudited.
     """
     match command:
         case Compact():
@@ -93,7 +93,7 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
         case AddToken(user=user, token=token):
             return change("create token", user=user, token=token.id[:8])
         case DeleteToken(id=id):
-            # Only its beginning, as somebody may give the secret by mistake.
+            # Log only the beginning of the id, because the caller may have passed the secret by mistake.
             return change("revoke token", token=id[:8])
         case AddRole(name=name):
             return change("add role", role=name)
@@ -121,7 +121,7 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
 
 
 def describe_member_change(command: MemberChange, names: dict[int, str], *, force: bool) -> Event:
-    """Returns a change of the members. `names`: those of the members, by their ids."""
+    """Returns the audit event for a membership change. `names` maps the members' ids to their names."""
     member = names.get(command.id, str(command.id))
     match command:
         case AddLearner():
@@ -135,9 +135,12 @@ def describe_member_change(command: MemberChange, names: dict[int, str], *, forc
 
 
 def denial(user: str, need: Need | None) -> Event:
-    """Returns the event for a denied request. `need` is the missing access; None means the role root, or a login."""
+    """Returns the event for a denied request.
+
+    `need` is the missing access. It is None if the role root or a login was missing.
+    """
     if need is None:
-        # Without a user, it was the login that was missing.
+        # An anonymous caller lacked a login rather than the role root, so its event has no action.
         return Event(kind=DENIED, user=user, action="administer" if user else "")
     end = b"" if need.high is None else need.high
     return Event(
@@ -150,12 +153,12 @@ def denial(user: str, need: Need | None) -> Event:
 
 
 def denial_of_sessions(user: str, sessions: Iterable[int]) -> Event:
-    """Returns a refusal to use sessions, at least one of which belongs to another user."""
+    """Returns the audit event for a denied use of sessions, at least one of which belongs to another user."""
     named = ", ".join(str(signed_id(session)) for session in dict.fromkeys(sessions))
     details = (("session", short(named)),)
     return Event(kind=DENIED, user=user, action="use session", details=details)
 
 
 def denial_of_member(user: str, name: str, reason: str) -> Event:
-    """Returns a refusal of a node that has not proved which member it is."""
+    """Returns the audit event for a joining node that was refused because it did not prove which member it is."""
     return Event(kind=DENIED, user=user, action="join", details=(("member", name),), result=reason)

@@ -33,7 +33,7 @@ def need_of_pattern(pattern: bytes) -> Need:
 
 
 def visible(rights: Rights, reports: Mapping[int, ChannelReport]) -> dict[int, ChannelReport]:
-    """Returns what a user may see of the members' reports."""
+    """Returns the members' reports, with only the channels and patterns that the user may read."""
     if rights.root:
         return dict(reports)
     return {

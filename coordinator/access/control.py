@@ -22,7 +22,7 @@ from coordinator.node.interface import UncheckedNode
 
 
 class AccessControl:
-    """Separates a node from the services that clients use."""
+    """The access layer between a node and the services that clients use."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class AccessControl:
         login_required: bool = False,
         auth_from_start: bool = False,
     ) -> None:
-        """`login_required` and `auth_from_start` are the settings."""
+        """`login_required` and `auth_from_start` are the values of the node's settings with these names."""
         self._node = node
         self._login_required = login_required or auth_from_start
         self.audit = audit
@@ -47,13 +47,13 @@ class AccessControl:
         self.logins = Logins(node, node.limits, node.timing, audit.record)
 
     def node_of(self, user: str, opened: Opened | None = None) -> UserNode:
-        """Returns the node as a user may use it. `user`: empty for callers who are not known."""
+        """Returns a wrapper of the node that enforces a user's rights. `user` is empty for anonymous callers."""
         return UserNode(
             self._node, user, self.audit.record, login_required=self._login_required, opened=opened
         )
 
     def catalog_of(self, node: UserNode) -> UserCatalog:
-        """Returns the services that the user of a node may see."""
+        """Returns the catalog, limited to the services that the user of `node` may see."""
         return self._catalogs.of(node)
 
     def services(

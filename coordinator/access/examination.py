@@ -38,7 +38,7 @@ def without_details(vitals: VitalsT) -> VitalsT:
 
 
 def fullest(quotas: Iterable[QuotaStatus]) -> tuple[QuotaUse, ...]:
-    """Returns the limits of which the largest share is used."""
+    """Returns the `QUOTAS_MAX` quota limits that are closest to being reached."""
     limits = ((each, name) for each in quotas for name in RESOURCES if each.limits.get(name, 0) > 0)
     found = nlargest(
         QUOTAS_MAX, limits, lambda pair: pair[0].used[pair[1]] / pair[0].limits[pair[1]]

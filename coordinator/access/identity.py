@@ -17,9 +17,9 @@ from coordinator.node.interface import Node
 from coordinator.state.accounts import ROOT
 
 ROOT_CERTIFICATES_MAX = 1_000
-"""Those that are remembered, to record each only once."""
+"""The maximum number of root's certificates that are remembered, so that the audit log records each only once."""
 TOKEN_KEYS = ("token", "authorization")
-"""Metadata keys; the second one is the header of calls over HTTP, with or without `Bearer`."""
+"""The metadata keys that may carry a token. `authorization` is the HTTP header, with or without `Bearer`."""
 
 
 def invalid_token() -> RequestError:
@@ -55,7 +55,8 @@ def is_local(host: str) -> bool:
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            # Sends nothing: it only selects the address from which packets there would come.
+            # Connecting a UDP socket sends nothing. It only selects the source address, which equals the destination if
+            # that is local.
             probe.connect((str(address), 1))
         except OSError:
             return False
@@ -63,7 +64,7 @@ def is_local(host: str) -> bool:
 
 
 class Identifier:
-    """Returns the user of a call; empty: not known. Raises RequestError for an invalid token."""
+    """A callable that returns the user of a call, or "" if it is anonymous. Raises RequestError for a bad token."""
 
     def __init__(
         self,
@@ -73,7 +74,7 @@ class Identifier:
         login_required: bool = False,
         auth_from_start: bool = False,
     ) -> None:
-        """`record`: writes to the audit log. The others are the settings."""
+        """`record` writes to the audit log. The keyword arguments are the node's settings with these names."""
         self._auth_from_start = auth_from_start
         self._node = node
         self._login_required = login_required
@@ -110,7 +111,7 @@ class Identifier:
         return user
 
     def _note_root(self, serial: str, call: Call) -> None:
-        """Records the first use of a certificate of root, which whoever has the authority's key can create."""
+        """Logs the first use of each certificate for root, because anyone with the CA's key can create one."""
         if serial not in self._of_root:
             if len(self._of_root) >= ROOT_CERTIFICATES_MAX:
                 self._of_root.clear()
@@ -119,7 +120,7 @@ class Identifier:
             self._record(Event(kind=LOGIN, user=ROOT, client=host_of(call.peer), details=details))
 
     def seconds_left(self, call: Call) -> float | None:
-        """Returns when the token of a call that was just identified expires; None: it has none that does."""
+        """Returns the seconds until the token of a just identified call expires, or None if no token expires."""
         accounts = self._node.state.accounts
         token = _token_of(call) if accounts.enabled else None
         return None if token is None else self._verifier.seconds_left(accounts, token)
@@ -134,14 +135,15 @@ def _token_of(call: Call) -> str | None:
 
 
 def user_in(certificate: Mapping[str, Any]) -> str:
-    """Returns the common name in a client's certificate, as `ssl` describes it; empty: it names no user.
+    """Returns the user that a client's certificate names, or an empty string if it names no user.
 
-    Of several, the last is the most specific one, and counts, as in etcd.
-    The certificate of a node is no user, even if a user has its name.
+    `certificate` has the format of the `ssl` module. The user is its common name. If there are several common names,
+    the last and most specific one counts, as in etcd. A node's certificate never names a user, even if a user has the
+    same name.
     """
     if members_in(certificate):
         return ""
     attributes = dict(each for names in certificate.get("subject", ()) for each in names)
     name = str(attributes.get("commonName", ""))
-    # Names with NUL are those of the members' own work.
+    # Names that contain NUL are reserved for the members' internal work.
     return "" if "\0" in name else name

@@ -22,7 +22,10 @@ ResultT = TypeVar("ResultT")
 
 
 def source_of(host: str) -> str:
-    """Returns what counts as one client: an IPv4 address, or the IPv6 network in which a machine picks addresses."""
+    """Returns the address that identifies a client: its IPv4 address, or its IPv6 /64 network.
+
+    The whole network counts as one client, because a machine can pick any address in it.
+    """
     try:
         address = ipaddress.IPv6Address(host)
     except ValueError:
@@ -55,7 +58,7 @@ class LoginQueue:
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._waiting: dict[_Attempt, None] = {}
-        """In the order of arrival."""
+        """The waiting attempts, in the order of their arrival."""
         self._turn = 0
         self._next_at = 0.0
         self._worker: asyncio.Task[None] | None = None
@@ -123,7 +126,10 @@ class LoginQueue:
                     break
 
     async def _check(self, attempt: _Attempt) -> bool:
-        """Gives an attempt its result. Returns whether that has used up the turn; if not, nothing was awaited."""
+        """Checks an attempt and sets its result.
+
+        Returns whether the check has used up the turn. If it has not, the method has not yielded to the event loop.
+        """
         found = None
         try:
             found = result = attempt.quick()
@@ -140,6 +146,6 @@ class LoginQueue:
         return found is None
 
     def close(self) -> None:
-        """Ends the checks."""
+        """Cancels the task that runs the checks."""
         if self._worker is not None:
             self._worker.cancel()

@@ -33,27 +33,27 @@ LASTING_MS = 100 * 365 * 86_400_000
 
 
 def login_failed() -> RequestError:
-    """Returns the error for a wrong name or password: the same for both, so that names can't be tried."""
+    """Returns the error for a wrong name or password. It is the same for both, so it reveals no user names."""
     return RequestError(
         Status.UNAUTHENTICATED, "LOGIN_FAILED", "the user name or the password is wrong"
     )
 
 
 def authentication_off() -> RequestError:
-    """Returns the error for a login while there is nothing to log in to."""
+    """Returns the error for a login while authentication is off."""
     return RequestError(
         Status.FAILED_PRECONDITION, "AUTHENTICATION_OFF", "authentication is off: no login needed"
     )
 
 
-# Imported when needed: it takes as long as a twentieth of a node's start, and most nodes never use it.
+# argon2 is imported only when needed, because the import adds about 5 % to a node's start, and most nodes never use it.
 
 
 def hash_password(password: str) -> str:
-    """Returns what is stored of a password. It takes long, so a node calls it on a thread."""
+    """Returns the hash under which a password is stored. Hashing is slow, so a node calls this on a thread."""
     import argon2
 
-    # With more threads, logins would take all processors of a small machine, and not only one.
+    # Use one thread, so that logins can't occupy all processors of a small machine.
     return argon2.PasswordHasher(parallelism=1).hash(password)
 
 
@@ -67,42 +67,44 @@ def _matches(password_hash: str, password: str) -> bool:
 
 
 class _Login(NamedTuple):
-    """A password that was right."""
+    """The cached result of a successful password check."""
 
     epoch: int
     token: str
-    """For clients that keep the password as their credentials; it does not expire."""
+    """A token that does not expire, for clients that keep using their password as their credentials."""
 
 
 class Logins:
     """Hashes and checks passwords; see `LoginQueue` for the limits.
 
-    A client that repeats a right password from the same address does not wait in the queue, as some send it with each
-    request. That would let others at this address try passwords without limit, so a wrong one suspends it.
+    A client that repeats a correct password from the same address skips the queue, because some clients send their
+    password with each request. Others at that address could use this shortcut to guess passwords without limit, so a
+    wrong password suspends the shortcut for `SUSPENDED_S`.
     """
 
     def __init__(
         self, node: Node, limits: Limits, timing: Timing, record: Record = lambda event: None
     ) -> None:
-        """`record`: writes to the audit log."""
+        """`record` writes to the audit log."""
         self._record = record
         self._node = node
         self._limits = limits
         self._ttl_ms = timing.token_ttl_ms
-        # One thread: hashing takes some 200 ms of a processor and 64 MiB, and must leave room for the event loop.
+        # There is only one thread, because a hash takes about 200 ms of CPU time and 64 MiB, and the event loop must
+        # not be starved.
         self._thread = ThreadPoolExecutor(1, "passwords")
         self._queue = LoginQueue(limits)
-        # Names and passwords that were right, hashed with a key that only this process has.
+        # Correct pairs of name and password are cached under an HMAC, whose key only this process has.
         self._key = secrets.token_bytes(32)
         self._remembered: dict[bytes, _Login] = {}
         self._familiar: dict[tuple[str, str], float] = {}
-        """Names and the sources from which they have logged in, with the time until which they must use the queue."""
+        """Maps each (name, source) that has logged in to the time until which it may not skip the queue."""
         self._verifier = tokens.TokenVerifier(node.clock.now_ms)
         self._nobody = ""
-        """A hash that takes as long to check as that of a user who exists."""
+        """A dummy hash that is checked for unknown users, so that their logins take as long as other logins."""
 
     async def hash(self, password: str) -> str:
-        """Returns the hash of a new password. Raises RequestError if too many wait."""
+        """Returns the hash of a new password. Raises RequestError if the login queue is full."""
         return await self._queue.run(_source(), "", partial(self._aside, hash_password, password))
 
     def check_size(self, password: str) -> None:
@@ -112,15 +114,16 @@ class Logins:
             raise too_many_bytes("the size of the password", size, size_max)
 
     async def login_after_read(self, name: str, password: str, deadline: float) -> str:
-        """Like `login`, after a linearizable read: this member may not know yet of the user or a new password."""
+        """Like `login`, but first does a linearizable read, in case this member lacks a new user or password."""
         self.check_size(password)
         await self._node.read(local=False, min_revision=0, deadline=deadline)
         return await self.login(name, password)
 
     async def login(self, name: str, password: str, *, lasting: bool = False) -> str:
-        """Returns a token. Raises RequestError.
+        """Checks a user's password, and returns a token. Raises RequestError.
 
-        `lasting`: the token stands for the password, and does not expire. It must not be given to the client.
+        If `lasting` is true, the token stands for the password and does not expire. Such a token must not be given to
+        the client.
         """
         with self._recorded(name):
             login = self._shortcut(name, password)
@@ -135,7 +138,7 @@ class Logins:
             return login.token if lasting else token
 
     async def login_with(self, name: str, proves: Callable[[User], bool]) -> str:
-        """Returns a lasting token for a client that proves its password in another way. Raises RequestError.
+        """Returns a non-expiring token for a client that proves its password in another way. Raises RequestError.
 
         `proves` is called on the event loop, so it must be quick.
         """
@@ -152,17 +155,17 @@ class Logins:
             return self._issue(name, user.epoch, LASTING_MS)
 
     async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
-        """Runs the check of another kind of login within the limits for passwords. Raises RequestError."""
+        """Runs `check`, which verifies another kind of login, in the same queue as passwords. Raises RequestError."""
         return await self._queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:
-        """Returns the lasting token of this client's last login, or an empty string if the client must log in."""
+        """Returns the non-expiring token of this client's last login, or "" if the client must log in."""
         login = self._shortcut(name, password)
         return "" if login is None else login.token
 
     @contextmanager
     def _recorded(self, name: str) -> Iterator[None]:
-        """Records the result of a login in the audit log. Refuses at once if the login fails whatever the password."""
+        """Records the result of a login in the audit log. Refuses at once if no password could succeed."""
         result = "CANCELLED"
         try:
             accounts = self._node.state.accounts
@@ -177,12 +180,13 @@ class Logins:
             raise
         finally:
             client = host_of(CLIENT.get())
-            # Any other name may be a token or a password in the wrong place, as with `curl -u TOKEN:`.
+            # Only the names of existing users are logged. Any other name may be a token or a password in the wrong
+            # place, as with `curl -u TOKEN:`.
             user = short(name) if self._node.state.accounts.user(name) else ""
             self._record(Event(kind=LOGIN, user=user, client=client, result=result))
 
     def _shortcut(self, name: str, password: str) -> _Login | None:
-        """Like `_recall`, for a client that need not wait for its turn."""
+        """Like `_recall`, but returns None unless the client may skip the queue."""
         client, now = (name, _source()), asyncio.get_running_loop().time()
         if now < self._familiar.get(client, math.inf):
             return None
@@ -192,7 +196,7 @@ class Logins:
         return login
 
     def _recall(self, name: str, password: str) -> _Login | None:
-        """Returns the login with this password, if there was one and it is still valid."""
+        """Returns the cached login for this name and password, or None if there is none that is still valid."""
         login = self._remembered.get(self._proof(name, password))
         accounts = self._node.state.accounts
         return login if login and self._verifier.user_of(accounts, login.token) == name else None
@@ -214,11 +218,11 @@ class Logins:
         return login
 
     def _proof(self, name: str, password: str) -> bytes:
-        # With the length, as the name of an attempt may contain any character.
+        # The length marks where the name ends. A separator would not do, as the name may contain any character.
         return hmac.digest(self._key, f"{len(name)} {name}{password}".encode(), hashlib.sha256)
 
     def _issue(self, name: str, epoch: int, ttl_ms: int) -> str:
-        """Returns a token, unless the user has changed since its password was checked."""
+        """Returns a token. Raises RequestError if the user's credentials have changed since they were checked."""
         accounts = self._node.state.accounts
         user = accounts.user(name)
         if not accounts.enabled or user is None or user.epoch != epoch:
@@ -229,7 +233,7 @@ class Logins:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
     def close(self) -> None:
-        """Ends the checks and the thread."""
+        """Stops the login queue and the hashing thread."""
         self._queue.close()
         self._thread.shutdown(wait=False, cancel_futures=True)
 

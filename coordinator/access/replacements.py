@@ -23,14 +23,14 @@ _TAKEN_ALREADY = (Code.PERMISSION_NOT_GRANTED, Code.ROLE_NOT_GRANTED)
 def steps_of(
     accounts: Accounts, change: c.SetPermissions | c.SetRoles
 ) -> tuple[list[c.AccountChange], list[c.AccountChange]]:
-    """Returns single changes with the same effect: those that only give, and those that then only take."""
+    """Splits a replacement into single changes: a list that only grants rights, and a list that only revokes."""
     giving: list[c.AccountChange] = []
     if isinstance(change, c.SetRoles):
         name = change.user
         held = user.roles if (user := accounts.user(name)) else ()
         giving += [c.AddUser(name)] if change.new else []
         giving += [c.GrantRole(name, each) for each in change.roles if each not in held]
-        # The user may be the author, who needs the role root for each step.
+        # The role root is revoked last, because the user may be making this change, and needs that role for each step.
         lost = sorted(set(held) - set(change.roles), key=lambda each: (each == ROOT, each))
         return giving, [c.RevokeRole(name, each) for each in lost]
     name, taking = change.role, list[c.AccountChange]()
@@ -47,7 +47,7 @@ def steps_of(
 
 
 async def make(node: Node, change: c.Replacement) -> None:
-    """Makes a replacement. Raises RequestError."""
+    """Applies a replacement, as one command if the cluster's format allows it. Raises RequestError."""
     if node.state.version >= REPLACEMENTS_VERSION:
         await change_accounts(node, change, node.timing.deadline())
     elif isinstance(change, c.ReplaceToken):
@@ -64,7 +64,10 @@ async def make(node: Node, change: c.Replacement) -> None:
 
 
 async def _add_again(node: Node, change: c.ReplaceToken) -> None:
-    """Proposes both commands in one turn, so that they share an entry of the log unless that is full."""
+    """Replaces a token by deleting it and adding it again.
+
+    Both commands are proposed in one iteration of the event loop, so they share a log entry unless that entry is full.
+    """
     steps = c.DeleteToken(change.token.id), c.AddToken(change.user, change.token)
     await node.read(local=False, min_revision=0, deadline=node.timing.deadline())
     if node.state.accounts.token(change.token.id) is None:
@@ -72,7 +75,8 @@ async def _add_again(node: Node, change: c.ReplaceToken) -> None:
     proposals = (change_accounts(node, each, node.timing.deadline()) for each in steps)
     deleted, added = await asyncio.gather(*proposals, return_exceptions=True)
     if getattr(deleted, "reason", "") == Code.TOKEN_NOT_FOUND.name and isinstance(added, int):
-        # Somebody has revoked the token since the read. This format has no conditional command.
+        # Somebody revoked the token after the read, and it has just been added again, so delete it once more. The old
+        # format has no conditional command that could prevent this.
         await change_accounts(node, steps[0], node.timing.deadline())
     for result in deleted, added:
         if isinstance(result, BaseException):

@@ -21,9 +21,9 @@ from coordinator.state.model import ApiToken
 
 SIGNATURE_BYTES = 32
 JOIN_SECRET_BYTES = 18
-"""Printed as 24 characters."""
+"""The size of a join secret, which is 24 characters long in base64."""
 CACHED_MAX = 10_000
-"""Tokens whose signature need not be checked again."""
+"""The maximum number of verified tokens that are cached, so that their signatures need not be checked again."""
 
 
 class _Claims(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -47,7 +47,7 @@ def _sign(secret: bytes, body: bytes) -> bytes:
 def issue(
     accounts: Accounts, user: str, ttl_ms: int, now_ms: Callable[[], int] = _machine_ms
 ) -> str:
-    """Returns a token for a user who exists, while authentication is on. `now_ms`: see `TokenVerifier`."""
+    """Returns a token for an existing user. Authentication must be on. See `TokenVerifier` for `now_ms`."""
     record = accounts.user(user)
     assert record is not None and accounts.secret
     body = _encode(_Claims(user, record.epoch, now_ms() + ttl_ms))
@@ -55,9 +55,9 @@ def issue(
 
 
 def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
-    """Returns a ticket, which only allows to notice changes, for a URL, while authentication is on.
+    """Returns a ticket: a credential for use in a URL, which only lets its holder learn that something changed.
 
-    `expires_s`: since 1970. `user`: empty for callers who are not known.
+    Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers.
     """
     record = accounts.user(user)
     body = _encode(_Claims(user, 0 if record is None else record.epoch, expires_s * 1000))
@@ -68,7 +68,7 @@ def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
 def check_ticket(accounts: Accounts, ticket: str, now_ms: int) -> tuple[str, int] | None:
     """Returns the user of a ticket, and when it expires, in seconds since 1970.
 
-    None: it is not valid, or not any more.
+    Returns None if the ticket is invalid or has expired.
     """
     try:
         signed = base64.urlsafe_b64decode(ticket + "=" * (-len(ticket) % 4))
@@ -88,33 +88,33 @@ def check_ticket(accounts: Accounts, ticket: str, now_ms: int) -> tuple[str, int
 def join_secret(accounts: Accounts, member: int) -> str:
     """Returns the secret with which the node of a new member can join, while authentication is on.
 
-    Each member can compute it, and each id is used only once.
+    Every member can compute the secret. It can't be reused for a later member, because member ids are never reused.
     """
-    # The text of a token never begins like this.
+    # No token's body begins with this prefix, so the signature can't be used for a token.
     signature = _sign(accounts.secret, b"join\0%d" % member)
     return base64.urlsafe_b64encode(signature[:JOIN_SECRET_BYTES]).decode()
 
 
 ANONYMOUS_HASH = bytes(32)
-"""Of the token for callers who have none. No secret has this hash."""
+"""The stored hash of the anonymous token, which applies to callers without a token. No real secret has this hash."""
 ANONYMOUS_SECRET = secrets.token_hex(32)
-"""Stands for its secret within this process, where a gateway offers that token."""
+"""A stand-in for the anonymous token's secret. Gateways that support that token use it within this process."""
 
 
 def hash_of_secret(secret: str) -> bytes:
-    """Returns what the cluster stores of an API token; see `api_tokens.py`."""
+    """Returns the hash that the cluster stores for an API token's secret; see `api_tokens.py`."""
     if secret == ANONYMOUS_SECRET:
         return ANONYMOUS_HASH
     return hashlib.sha256(secret.encode(errors="surrogatepass")).digest()
 
 
 def has_expired(token: ApiToken, now_ms: int) -> bool:
-    """Returns whether the time of an API token is over."""
+    """Returns whether an API token has expired."""
     return 0 < token.expires_ms <= now_ms
 
 
 def api_token_with(accounts: Accounts, secret: str, now_ms: int) -> tuple[str, ApiToken] | None:
-    """Returns the API token with a secret and the name of its user, unless it has expired."""
+    """Returns the user's name and the API token for a secret, or None if the secret is unknown or has expired."""
     found = accounts.token_with(hash_of_secret(secret))
     return None if found is None or has_expired(found[1], now_ms) else found
 
@@ -123,7 +123,7 @@ class TokenVerifier:
     """Finds the users of tokens."""
 
     def __init__(self, now_ms: Callable[[], int] = _machine_ms) -> None:
-        """`now_ms` returns the time since 1970: in a node, that of the cluster."""
+        """`now_ms` returns the milliseconds since 1970. A node passes the cluster's clock."""
         self._now_ms = now_ms
         self._secret = b""
         self._verified: dict[str, _Claims] = {}
@@ -143,7 +143,7 @@ class TokenVerifier:
         return claims.user if user is not None and user.epoch == claims.epoch else None
 
     def seconds_left(self, accounts: Accounts, token: str) -> float | None:
-        """Returns when a token that `user_of` has just accepted expires; None for others."""
+        """Returns the seconds until a token that `user_of` has just accepted expires, or None if it never does."""
         if (claims := self._verified.get(token)) is not None:
             expires_ms = claims.expires_ms
         else:

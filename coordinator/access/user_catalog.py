@@ -28,18 +28,18 @@ from coordinator_common.service_rules import SERVICE_PATTERN
 
 
 def keys_of(service: str) -> Selector:
-    """Returns all keys of a service, or of EVERY."""
+    """Returns the selector for all keys of a service, or of all services if `service` is `EVERY`."""
     return with_prefix(ROOT if service == EVERY else ROOT + f"{service}/".encode())
 
 
 def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
-    """Yields those of some ascending services whose keys may all be in a part of the keys of EVERY."""
+    """Yields the services whose keys may lie entirely within the key range `part`. `names` must be sorted."""
     low = part.key[len(ROOT) :].decode("latin-1")
     end = len(names)
     if part.end is not None and part.end.startswith(ROOT):
         end = bisect_left(names, part.end[len(ROOT) :].decode("latin-1"))
     yield from names[bisect_left(names, low) : end]
-    # A name that is before the part may have its keys in it, as they continue with a slash.
+    # A name that sorts before the range can still have its keys in the range, because the keys add a slash to the name.
     for name in (low[:length] for length, letter in enumerate(low) if letter <= "/"):
         place = bisect_left(names, name)
         if place < len(names) and names[place] == name:
@@ -62,7 +62,7 @@ class UserCatalogs:
         return UserCatalog(self, user)
 
     def added(self, subscription: Subscription, catalog: UserCatalog, user: str) -> None:
-        """Takes note of a subscription. Only the members themselves and clients of `Registry` make these."""
+        """Records a subscription. Only the members themselves and clients of `Registry` create subscriptions."""
         self._subscriptions[subscription] = catalog, user
         if user != SYSTEM:
             use = self._uses[subscription] = Use(subscription.service, user, CLIENT.get(), "grpc")
@@ -75,7 +75,8 @@ class UserCatalogs:
             self.subscribers.end(use)
 
     def _check_subscriptions(self, concerned: Concerned) -> None:
-        # Not in steps, as no later change may be shown. But thousands of subscriptions may be to the same service.
+        # This runs without yielding, so that no later change reaches a user who has lost access. The results are
+        # cached, because thousands of subscriptions may be to the same service.
         shown: dict[tuple[str, str], bool] = {}
         for subscription, (catalog, user) in self._subscriptions.items():
             if user in concerned.rights:
@@ -90,7 +91,7 @@ class UserCatalogs:
 
 
 class UserCatalog:
-    """Implements `CheckedServices` for one user. What it may not see looks as if it did not exist."""
+    """Implements `CheckedServices` for one user. Services that the user may not see appear not to exist."""
 
     def __init__(self, catalogs: UserCatalogs, user: UserNode) -> None:
         self._catalogs = catalogs
@@ -98,7 +99,7 @@ class UserCatalog:
         self._user = user
 
     def shows(self, service: str) -> bool:
-        """Returns whether the user may see a service, or EVERY."""
+        """Returns whether the user may see a service, or all services if `service` is `EVERY`."""
         rights = self._user.rights
         return rights.root or rights.missing(Range(keys_of(service))) is None
 
@@ -107,7 +108,7 @@ class UserCatalog:
         return names if self.shows(EVERY) else tuple(self.among(names))
 
     def among(self, names: Sequence[str]) -> list[str]:
-        """Returns those of some ascending services that the user may see, without looking at the others."""
+        """Returns the services in the sorted `names` that the user may see, without scanning the whole list."""
         parts = self._user.rights.within(Access.READ, keys_of(EVERY))
         return sorted(filter(self.shows, {name for part in parts for name in _near(names, part)}))
 
@@ -125,7 +126,7 @@ class UserCatalog:
         return registered if registered != name and self.shows(name) else name
 
     def dead(self) -> dict[str, Death]:
-        """Returns the dead services that the user may see; the one that died last comes first."""
+        """Returns the dead services that the user may see, starting with the most recent death."""
         deaths = self._catalog.dead().all()
         if self.shows(EVERY):
             return deaths
@@ -133,17 +134,17 @@ class UserCatalog:
         return {name: death for name, death in deaths.items() if name in shown}
 
     def dead_records(self) -> DeadServices:
-        """Returns `Catalog.dead`, for the member itself."""
+        """Returns `Catalog.dead` unfiltered, for the member's internal use. Needs the role root."""
         self._user.require_root()
         return self._catalog.dead()
 
     def down(self) -> list[str]:
-        """Returns the first of `Catalog.down` that the user may see."""
+        """Returns the first `RECORDS_MAX` services of `Catalog.down` that the user may see."""
         names = self._catalog.down()
         return (names if self.shows(EVERY) else self.among(names))[:RECORDS_MAX]
 
     def lacks_to_operate(self, service: str) -> Need | None:
-        """Returns the right that the user lacks to both discover and register a service."""
+        """Returns a right that the user lacks for discovering or registering a service, or None if it has both."""
         instances = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
         needs = Need(Access.READ, *bounds(keys_of(service))), Need(Access.WRITE, *bounds(instances))
         return next((need for need in needs if not self._user.rights.allow(need)), None)
@@ -166,11 +167,11 @@ class UserCatalog:
         return self._catalog.revision_of(name) if self.shows(name) else 0
 
     def changed_at(self, name: str) -> int:
-        # No service has the name EVERY, so that of a hidden one is that of any missing one.
+        # No service is named EVERY, so a hidden service gets the same revision as a service that does not exist.
         return self._catalog.changed_at(name if self.shows(name) else EVERY)
 
     def last_change(self) -> int:
-        """Returns the highest `changed_at` of the services that the user may see, also of those that are gone."""
+        """Returns the highest `changed_at` of the services that the user may see, including removed services."""
         return max(
             map(self.changed_at, (EVERY, *self.services(), *self.among(self._catalog.absent())))
         )
@@ -241,12 +242,15 @@ class UserCatalog:
 
     @property
     def subscribers(self) -> Subscribers:
-        """Those of all users, for `user_subscribers.py`, which checks who may know them."""
+        """The subscribers of all users, unfiltered. `user_subscribers.py` checks who may see them."""
         return self._catalogs.subscribers
 
     @contextmanager
     def using(self, service: str, peer: str, interface: str) -> Iterator[None]:
-        """Encloses a request for a service, or for EVERY, whose client counts as a subscriber if it may see any."""
+        """Counts the client as a subscriber of `service` while the block serves its request.
+
+        The client only counts if its user may see the service. For `EVERY`, access to some services is enough.
+        """
         if service == EVERY:
             counts = bool(self._user.rights.within(Access.READ, keys_of(EVERY)))
         else:
@@ -263,7 +267,7 @@ class UserCatalog:
             subscribers.note(use)
 
     def note_dns_lookup(self, service: str, client: bytes) -> None:
-        """Counts a client of DNS as a subscriber of a service. It has no user of its own."""
+        """Counts a DNS client as a subscriber of a service. DNS clients are recorded without a user."""
         self._catalogs.subscribers.note(Use(service, "", client, "dns"))
 
     def _require(self, service: str) -> None:
@@ -278,7 +282,8 @@ class UserCatalog:
 
     @property
     def revision(self) -> int:
-        # That of the last change would show when services change that the user may not see.
+        # A user with limited rights gets `seen`, because the revision of the last change would reveal when hidden
+        # services change.
         return self._catalog.revision if self.shows(EVERY) else self._catalog.seen
 
     @property
@@ -293,5 +298,5 @@ class UserCatalog:
         catalog = self._catalog
         if not catalog.ready or catalog.seen < revision:
             await catalog.reach(revision, deadline)
-            # All who have waited for the same update continue in the same turn of the loop.
+            # All requests that waited for the same update wake up together, so yield if the event loop is busy.
             await TimeSlicer(self._user.user).step()

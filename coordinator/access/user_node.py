@@ -106,7 +106,7 @@ EVERY_KEY = Selector(b"\0", b"")
 
 
 def login_required() -> RequestError:
-    """Returns the error for a caller who has not said who it is."""
+    """Returns the error for an anonymous caller while authentication is on."""
     return RequestError(
         Status.UNAUTHENTICATED,
         "LOGIN_REQUIRED",
@@ -120,7 +120,7 @@ def _not_own() -> RequestError:
 
 
 def _changed_meanwhile() -> RequestError:
-    # Not INVALID_TOKEN, as the caller may have a certificate.
+    # The reason is not INVALID_TOKEN, because the caller may use a certificate instead of a token.
     return RequestError(
         Status.UNAVAILABLE,
         "CREDENTIALS_CHANGED",
@@ -148,16 +148,17 @@ def _always_on() -> RequestError:
 
 
 def _needs_root(put: Put) -> bool:
-    # A revocation can't be undone, and could lock out root and the members. The end of a session can write its keys
-    # again in the cluster's name, and a webhook in that name is trusted to say who owns it. An entry for a registry
-    # publishes the keys of other users.
+    # Three kinds of put need the role root. A certificate's revocation can't be undone, and could lock out root and the
+    # members. An entry for a registry publishes the keys of other users. A webhook in a session could forge its owner:
+    # when a session ends, its keys may be rewritten in the cluster's name, and a webhook written in that name is
+    # trusted to say who owns it.
     return put.key.startswith(
         (REVOKED, REGISTRIES, WEBHOOKS) if put.session else (REVOKED, REGISTRIES)
     )
 
 
 class _Recorded:
-    """Records an administrative call when the block ends."""
+    """A context manager that writes an administrative call and its result to the audit log when the block ends."""
 
     def __init__(self, record: Record, event: Event, user: str) -> None:
         self._record = record
@@ -167,10 +168,10 @@ class _Recorded:
         return self
 
     def failed(self, reason: str) -> None:
-        """Sets the result of a call that ends without an exception."""
+        """Marks the call as failed. Callers use this for a failure that raises no exception."""
         details = self._event.details
         if reason == "USER_NOT_FOUND":
-            # The name may be a token or a password in the wrong place.
+            # Don't log the unknown name, which may be a token or a password that was entered in the wrong place.
             details = tuple(each for each in details if each[0] != "user")
         self._event = msgspec.structs.replace(self._event, result=reason, details=details)
 
@@ -188,7 +189,7 @@ class _Recorded:
 
 
 class UserNode:
-    """Implements `Node` for one user; see there for each member."""
+    """Implements `Node` for one user. `Node` documents the methods and properties."""
 
     def __init__(
         self,
@@ -199,9 +200,10 @@ class UserNode:
         login_required: bool = False,
         opened: Opened | None = None,
     ) -> None:
-        """`user`: empty for a caller who is not known. `record`: writes to the audit log.
+        """`user` is empty for an anonymous caller. `record` writes to the audit log.
 
-        `login_required`: don't let authentication be turned off. `opened`: gets its watches and subscriptions.
+        If `login_required` is true, authentication can't be turned off. The watches and subscriptions that the user
+        opens are added to `opened`.
         """
         self.opened = opened
         self._login_required = login_required
@@ -217,7 +219,7 @@ class UserNode:
 
     @property
     def rights(self) -> Rights:
-        """What the user may do now."""
+        """The user's current rights."""
         return self._node.state.accounts.rights(self._user)
 
     def require(self, op: Op) -> None:
@@ -246,7 +248,7 @@ class UserNode:
             raise self._refusal(denial_of_sessions(self._user, [id]), _not_own(), CLIENT.get())
 
     def may_use_session(self, id: int) -> bool:
-        """Returns whether the user may end a session, or add keys to it. Unlike a refusal, this is not recorded."""
+        """Returns whether the user may end a session, or add keys to it. Writes nothing to the audit log."""
         state, rights = self._node.state, self.rights
         if rights.root or (session := state.session(id)) is None:
             return True
@@ -257,7 +259,7 @@ class UserNode:
         return acting_in(session, self._user, state.accounts, state.get, state.version)
 
     def readable_keys_of(self, id: int) -> Iterator[bytes]:
-        """Yields those keys of a session that the user may read, ascending."""
+        """Yields the session's keys that the user may read, in ascending order."""
         rights, keys = self.rights, self._node.state.session_keys(id)
         return (key for key in keys if rights.allow(Need(Access.READ, key, key + b"\0")))
 
@@ -267,7 +269,7 @@ class UserNode:
             raise self.refusal(None)
 
     def as_root(self) -> UserNode:
-        """Returns a node with all rights, after a check of the caller's own. The audit log names this user."""
+        """Returns a node with all rights, for code that has done its own check. The audit log still names this user."""
 
         def record(event: Event) -> None:
             self._record(msgspec.structs.replace(event, user=self._user))
@@ -275,7 +277,10 @@ class UserNode:
         return UserNode(self._node, SYSTEM, record, login_required=self._login_required)
 
     def writing_for(self, owner: str, keys: Sequence[bytes]) -> _Recorded:
-        """Requires root, and records a write in another's name, as history won't show this user. `keys`: ascending."""
+        """Returns a context manager that audits a write on behalf of `owner`. Needs the role root.
+
+        The audit entry is needed because history will show `owner` instead of this user. `keys` must be sorted.
+        """
         self.require_root()
         name, end = SYSTEM_NAME if owner == SYSTEM else owner, keys[-1] + b"\0"
         return self._recorded(
@@ -288,7 +293,10 @@ class UserNode:
             raise self.refusal(None)
 
     def refusal(self, need: Need | None) -> RequestError:
-        """Returns the error for a missing right, and records it. None means that root or a login is needed."""
+        """Returns the error for a missing right, and writes the denial to the audit log.
+
+        `need` is None if the role root or a login is missing.
+        """
         return self._lacking(need, CLIENT.get())
 
     def _lacking(self, need: Need | None, client: str) -> RequestError:
@@ -317,7 +325,8 @@ class UserNode:
     def _late_refusal(self, command: Description, client: str) -> RequestError:
         """Returns the error for a command that was refused when it was applied, and records it.
 
-        Either the user or its rights have changed since it was proposed, or it uses the session of another user.
+        Either the user or its rights have changed since the command was proposed, or the command uses the session of
+        another user.
         """
         if command.access is not None and (need := self.rights.missing(command.access)):
             return self._lacking(need, client)
@@ -338,7 +347,7 @@ class UserNode:
         if described.access is not None:
             self.require(described.access)
         self._require_machines(described.access, described.sessions)
-        # An empty transaction needs no rights.
+        # Also require a known user, because an empty transaction needs no rights.
         self.require_user()
         return described
 
@@ -354,7 +363,7 @@ class UserNode:
         accounts = state.accounts
         if not accounts.enabled or accounts.rights(self._user).root:
             return state
-        # Not kept, as every connection would then leave a reference cycle.
+        # The wrapper is not cached, because every connection would then leave a reference cycle.
         return UserState(self._node, self)
 
     async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
@@ -384,7 +393,8 @@ class UserNode:
     async def _administer(self, command: ClientCommand, event: Event, deadline: float) -> Outcome:
         events = [event]
         if isinstance(whole := getattr(command, "change", None), SetPermissions | SetRoles):
-            # Operators search the audit log for who has granted a key or a role.
+            # Also log each single grant and revocation, because operators search the audit log for who granted a key or
+            # a role.
             giving, taking = steps_of(self._node.state.accounts, whole)
             events += [describe_command(ChangeAccounts(each)) for each in giving + taking]
         with ExitStack() as stack:
@@ -401,7 +411,8 @@ class UserNode:
         self._node.before_znode_write(session, sequence, read)
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
-        # The client can make this last as long as it likes, with a revision that is far ahead.
+        # A client can wait here as long as it likes, by asking for a revision far ahead. So its credentials are checked
+        # again after the wait.
         waits = min_revision > self._node.state.revision
         before = self._node.state.accounts.user(self._user) if waits else None
         await self._node.read(
@@ -437,7 +448,7 @@ class UserNode:
         """Raises RequestError if the user may not keep all these sessions alive."""
         state = self._node.state
         if any(state.session(id) is None for id in ids):
-            # This member may not have applied yet that they were opened.
+            # Catch up first, because this member may not have applied the opening of these sessions yet.
             await self._node.read(local=False, min_revision=0, deadline=deadline)
         for id in ids:
             session = self._node.state.session(id)
@@ -475,18 +486,21 @@ class UserNode:
 
     @property
     def watch_pool(self) -> Pool:
-        """For gateways that serve the watches of many clients from one stream, and count them themselves."""
+        """The pool that limits watches, for gateways that serve many clients' watches from one stream.
+
+        Such gateways count their clients' watches in the pool themselves.
+        """
         return self._node.watch_pool
 
     @property
     def quotas(self) -> UserQuotas:
-        """The quotas, and who uses what."""
+        """The quotas and the resource usage, as far as this user may see and change them."""
         return UserQuotas(self._node, self, self._record)
 
     def require_share(
         self, resource: str, limit: int, total: int, held: Callable[[], int], more: int = 1
     ) -> None:
-        """Raises RequestError unless the user may take more of a limit; see `Shares.require`."""
+        """Raises RequestError unless the user may take more of a limited resource; see `Shares.require`."""
         self._node.shares.require(resource, limit, total, self._user, held, more)
 
     # --- channels -------------------------------------------------------------------------------------
@@ -538,7 +552,8 @@ class UserNode:
     async def save(self, *, other_secret: bool = False) -> AsyncIterator[SnapshotDownload]:
         if not self.rights.root:
             self._require_backup_role()
-            # With the cluster's secret, the user could sign a token of root.
+            # The snapshot gets a different secret, because with the cluster's secret the user could sign a token for
+            # root.
             other_secret = True
         with self._recorded(change("save snapshot")):
             async with self._node.save(other_secret=other_secret) as download:
@@ -786,7 +801,7 @@ class UserState:
         self._user.require_root()
         return self._node.state.hash_of_keys
 
-    # --- sessions: a user sees its own; of others, by their ids, how long they last ---------------------
+    # --- sessions: a user sees its own sessions; other users' sessions only by id, without metadata ------
 
     def session(self, id: int) -> Session | None:
         session = self._node.state.session(id)

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from coordinator.access.user_node import UserNode
 
 USERS_MAX = 10_000
-"""Users in one report of the usage."""
+"""The maximum number of users in one usage report."""
 
 
 class QuotaStatus(NamedTuple):
-    """The quota of a prefix or of a user; amounts by the names of `PrefixQuota` and `UserQuota`."""
+    """The quota of a prefix or a user. `limits` and `used` use the field names of `PrefixQuota` or `UserQuota`."""
 
     prefix: bytes
     user: str
@@ -43,7 +43,7 @@ class QuotaStatus(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """What a user holds; see `coordinator.v1.UserUsage`."""
+    """The resource usage of one user; see `coordinator.v1.UserUsage`."""
 
     user: str
     keys: int
@@ -57,7 +57,10 @@ class Usage(NamedTuple):
 
 
 class UserQuotas:
-    """All methods raise RequestError. A quota is named by a prefix or by a user; the other one is empty."""
+    """The quotas as one user may see and change them. All methods raise RequestError.
+
+    A quota is identified by either `prefix` or `user`; the other argument must be empty.
+    """
 
     def __init__(self, node: UncheckedNode, user: UserNode, record: Record) -> None:
         self._shares = node.shares
@@ -66,7 +69,7 @@ class UserQuotas:
         self._record = record
 
     def visible(self) -> list[QuotaStatus]:
-        """Returns the user's own quota and those of the prefixes that it may read; with the role root, all."""
+        """Returns the user's own quota and the quotas of prefixes that it may read. The role root gets all quotas."""
         self._user.require_user()
         table, rights = self._shares.quotas, self._user.rights
         found = []
@@ -84,7 +87,7 @@ class UserQuotas:
         return found
 
     async def usage(self) -> AsyncIterator[Usage]:
-        """Yields what the user holds; with the role root, what all do, by descending space.
+        """Yields the user's own usage. For the role root, it yields every user's usage, largest space first.
 
         It pauses between users, so the rows of a long report are not all from the same moment.
         """
@@ -132,7 +135,7 @@ class UserQuotas:
         return Usage(name, *stored, shares.writes[name], **held)
 
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
-        """Returns how often quotas refused, by kind and resource, and how often fair shares did, by resource."""
+        """Returns the numbers of requests refused by quotas (per kind and resource) and fair shares (per resource)."""
         self._user.require_root()
         return self._shares.quotas.refusals, self._shares.refusals
 

@@ -26,21 +26,22 @@ from coordinator.node.health.freshness import Freshness, NotCurrent
 MadeT = TypeVar("MadeT")
 
 USERS_MAX = 1000
-"""Users for whom something is kept between calls."""
+"""The maximum number of users whose objects a `PerUser` caches."""
 
 Translate = Callable[[RequestError, Call], RequestError]
-"""Returns the error of a call in the terms of its protocol."""
+"""A function that converts the error of a call to the form that the call's protocol uses."""
 
 _Name = tuple[str, str]
 """The names of a service and of its method."""
 
 
 def _with_client(method: SplitMethod) -> SplitMethod:
-    """Returns a method whose work knows the client's address, for the audit log."""
+    """Wraps a method so that `CLIENT` holds the client's address while it runs, for the audit log."""
     begin = method.begin
 
     def begin_with_client(call: Call, request: Any) -> Awaitable[Any]:
-        # A server may call this in a context that all its clients share. The task gets a copy.
+        # `CLIENT` is reset afterwards, because a server may call this in a context that all its clients share. The new
+        # task keeps its own copy of the context.
         before = CLIENT.set(call.peer)
         try:
             begun = begin(call, request)
@@ -70,7 +71,7 @@ class _Methods:
 
 @dataclass(frozen=True)
 class _WithoutToken:
-    """What identifies the caller apart from its token."""
+    """A call without its token. Logins use it, so that an expired token can't make them fail."""
 
     peer: str
     peer_certificate: Mapping[str, Any] | None
@@ -79,18 +80,18 @@ class _WithoutToken:
 
 
 class PerUser(Generic[MadeT]):
-    """What was made for each user, kept between calls."""
+    """Builds an object for each user on demand, and caches it between calls."""
 
     def __init__(self, identify: Callable[[Call], str], build: Callable[[str], MadeT]) -> None:
         """`identify` returns the user of a call, or raises RequestError."""
         self._identify = identify
         self._build = build
         self.anonymous = build("")
-        """What was made for callers who are not known."""
+        """The object for anonymous callers."""
         self._made = {"": self.anonymous}
 
     def of(self, call: Call) -> MadeT:
-        """Returns what was made for the user of a call. Raises RequestError."""
+        """Returns the object for the user of a call. Raises RequestError."""
         user = self._identify(call)
         made = self._made.get(user)
         if made is None:
@@ -128,7 +129,7 @@ class UserServices:
         ).of
 
     def services(self) -> tuple[Service, ...]:
-        """Returns services that look for the user of each call."""
+        """Returns services that identify the user of each call, and pass the call to that user's services."""
         return tuple(
             Service(
                 service.name,
@@ -217,7 +218,7 @@ class UserServices:
                 ):
                     await self._find(stream).streams[name](stream)
             except RequestError as error:
-                # Such streams, like etcd's snapshots, are meant to work without a majority.
+                # The refusal is final for streams that are meant to work without a majority, such as etcd's snapshots.
                 final = method.checks_staleness and self._waits_while_stale(stream)
                 raise self._judged(error, stream, final=final) from None
 

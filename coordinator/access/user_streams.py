@@ -25,7 +25,7 @@ End = Callable[[RequestError], None]
 
 CHECK_S_MIN = 0.01
 CHECK_S_MAX = 3600.0
-"""Tokens expire by the wall clock, which may be set while a timer runs."""
+"""The longest time between two checks of an expiring token, since the wall clock may be changed while a timer runs."""
 
 
 class _OpenStream:
@@ -39,7 +39,7 @@ class _OpenStream:
         self.end = end
         self.user = user
         self.exists = exists
-        """Whether there was such a user at the last check; a certificate may have any name."""
+        """Whether the user existed at the last check. A certificate may name a user who does not exist."""
         self.timer: asyncio.TimerHandle | None = None
 
 
@@ -49,7 +49,7 @@ class UserStreams:
     def __init__(
         self, node: Node, seconds_left: Callable[[Call], float | None] = lambda call: None
     ) -> None:
-        """`seconds_left`: see `Identifier.seconds_left`."""
+        """`seconds_left` returns the time until a call's token expires; see `Identifier.seconds_left`."""
         self._node = node
         self._seconds_left = seconds_left
         self._streams: dict[_OpenStream, None] = {}
@@ -58,9 +58,9 @@ class UserStreams:
 
     @contextmanager
     def checked(self, call: Call, identify: Identify, end: End | None = None) -> Iterator[None]:
-        """Ends the block, which serves a stream, with RequestError when its user must not use it any more.
+        """Wraps the code that serves a stream, and interrupts it with RequestError if the credentials become invalid.
 
-        `end`: called with the error instead.
+        If `end` is given, it is called with the error, and the code is not interrupted.
         """
         name = identify(call)
         if not name:
@@ -98,7 +98,8 @@ class UserStreams:
             stream.timer.cancel()
         if (left_s := self._seconds_left(stream.call)) is not None:
             wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
-            # All streams of one token expire together.
+            # All streams of one token expire together, so their checks are queued in `_rechecks` instead of run at
+            # once.
             loop = asyncio.get_running_loop()
             stream.timer = loop.call_later(wait_s, self._rechecks.add, (stream,))
 
@@ -107,7 +108,7 @@ class UserStreams:
             self._rechecks.add(each for each in self._streams if each.user in users)
 
     def _check(self, stream: _OpenStream) -> None:
-        """Ends a stream if its credentials have ended, or belong to another user now."""
+        """Ends a stream if its credentials are no longer valid, or belong to another user now."""
         if stream not in self._streams:
             return
         accounts = self._node.state.accounts
@@ -116,7 +117,7 @@ class UserStreams:
             if stream.identify(stream.call) != stream.user and accounts.enabled:
                 raise invalid_token()
             if existed and not stream.exists and accounts.enabled:
-                # It has a certificate.
+                # The stream uses a certificate, which stays valid after its user is deleted.
                 raise permission_denied(f"the user {stream.user!r} was deleted")
         except RequestError as error:
             self._forget(stream)
@@ -148,12 +149,12 @@ class RenewableStream:
 
 
 class EndingStream:
-    """Implements `DrainingStream`. The handler also ends it when its user must not use it any more."""
+    """Implements `DrainingStream`, and also tells the handler to stop when the user's credentials become invalid."""
 
     def __init__(self, stream: DrainingStream[Any, Any]) -> None:
         self._stream = stream
         self._end: asyncio.Future[RequestError] = asyncio.get_running_loop().create_future()
-        # Called for each message, so they should cost no more than without this object.
+        # These methods are called for each message, so they are bound directly to avoid the cost of a wrapper.
         self.receive = stream.receive
         self.send = stream.send
 
@@ -174,7 +175,7 @@ class EndingStream:
         return self._stream.deadline
 
     def end(self, error: RequestError) -> None:
-        """Lets `stopping` return an error."""
+        """Makes `stopping` return `error`, so that the handler ends the stream."""
         self._end.set_result(error)
 
     async def stopping(self) -> RequestError:

@@ -32,9 +32,9 @@ from coordinator.work.steps import TimeSlicer
 ItemT = TypeVar("ItemT")
 
 ITEMS_MAX = 10_000
-"""In one answer."""
+"""The maximum number of subscribers or dependencies in one response."""
 SERVICES_MAX = 10
-"""Named as those of one subscriber."""
+"""The maximum number of services that are listed as provided by one subscriber."""
 SESSION_KEYS_MAX = 1_000
 """A session with more keys is not searched for registrations."""
 SORTED_AT_ONCE = 1_000
@@ -49,13 +49,18 @@ _decode_rows = msgspec.msgpack.Decoder(list[SubscriberRow]).decode
 
 
 class Coverage(Struct, kw_only=True):
-    """How much an answer covers."""
+    """Describes which subscribers may be missing from a response."""
 
     missing: Annotated[
         dict[str, str],
-        Meta(description="The nodes whose subscribers are missing, all or some, and why."),
+        Meta(
+            description="Maps each node whose subscribers are partly or wholly missing to the reason."
+        ),
     ]
-    not_seen: Annotated[str, Meta(description="The kinds of use that no node sees.")] = NOT_SEEN
+    not_seen: Annotated[
+        str,
+        Meta(description="A text that lists the ways of using a service that no node can observe."),
+    ] = NOT_SEEN
 
 
 class Subscriber(Struct, kw_only=True, gc=False):
@@ -64,69 +69,111 @@ class Subscriber(Struct, kw_only=True, gc=False):
     user: Annotated[
         str | None,
         Meta(
-            description="Empty without a login. null for another user, unless the caller has the role root."
+            description="The subscriber's user; empty if it has not logged in. It is null for another user, unless "
+            "the caller has the role root."
         ),
     ]
     address: Annotated[
         str | None,
         Meta(
-            description="null for another user's subscriber, unless the caller has the role root."
+            description="The subscriber's network address. It is null for another user's subscriber, unless the "
+            "caller has the role root."
         ),
     ]
     interface: Annotated[
         str,
         Meta(
-            description="`grpc` (the client library), `http`, `etcd`, `consul`, `eureka`, `dns`, `xds`."
+            description="The API that the subscriber uses: `grpc` (the client library), `http`, `etcd`, `consul`, "
+            "`eureka`, `dns` or `xds`."
         ),
     ]
     services: Annotated[
         tuple[str, ...],
-        Meta(description="Its own, which it has registered over the same connection; at most 10."),
+        Meta(
+            description="Up to 10 services that the subscriber itself has registered over the same connection."
+        ),
     ]
     guessed: Annotated[
         bool,
         Meta(
-            description="`services` are instead those that are registered at its address; by its user, if there are "
-            "such."
+            description="True if `services` is only a guess, based on the instances at the subscriber's address. If "
+            "the subscriber's user has registered some of those instances, only they count."
         ),
     ]
     follows_all: Annotated[
-        bool, Meta(description="It follows many services or all, so it may not need this one.")
+        bool,
+        Meta(
+            description="True if the subscriber follows many or all services, so it may not need this particular "
+            "service."
+        ),
     ]
-    watches: Annotated[int, Meta(description="Its open watches and queries.")] = 0
-    idle_s: Annotated[int, Meta(description="Since its last lookup; 0 while one is open.")] = 0
+    watches: Annotated[
+        int, Meta(description="The number of the subscriber's open watches and queries.")
+    ] = 0
+    idle_s: Annotated[
+        int,
+        Meta(
+            description="The seconds since the subscriber's last lookup; 0 while it has an open watch or query."
+        ),
+    ] = 0
 
 
 class ServiceSubscribers(Struct, kw_only=True):
-    """Those who follow a service; first those who name it, by their own services."""
+    """The subscribers of a service.
+
+    Subscribers that follow the service by name come before subscribers that follow many services. Each group is sorted
+    by the services that the subscribers provide.
+    """
 
     subscribers: list[Subscriber]
-    total: Annotated[int, Meta(description="Including those beyond `limit`.")]
+    total: Annotated[
+        int, Meta(description="The total number of subscribers, including any beyond `limit`.")
+    ]
     coverage: Coverage
 
 
 class Dependency(Struct, kw_only=True, gc=False):
-    """Subscribers that follow a service."""
+    """An edge of the dependency graph: a group of subscribers, and the service that they follow."""
 
     caller: Annotated[
-        str, Meta(description="Their own service. Empty: they have none, or it is not known which.")
+        str,
+        Meta(
+            description="The service that the subscribers provide; empty if they provide none, or if it is not "
+            "known."
+        ),
     ]
-    user: Annotated[str, Meta(description="Without `caller`: their user, if that may be known.")]
-    service: Annotated[str, Meta(description="The one that they follow. Empty: many, or all.")]
+    user: Annotated[
+        str,
+        Meta(
+            description="The subscribers' user. It is set only if `caller` is empty and the requester may see the "
+            "user."
+        ),
+    ]
+    service: Annotated[
+        str,
+        Meta(
+            description="The service that the subscribers follow; empty if they follow many or all services."
+        ),
+    ]
     subscribers: int = 0
-    guessed: Annotated[bool, Meta(description="`caller` is only known from addresses.")] = False
+    guessed: Annotated[
+        bool,
+        Meta(description="True if `caller` is only a guess, based on the subscribers' addresses."),
+    ] = False
 
 
 class Dependencies(Struct, kw_only=True):
     """The edges of the graph of services, in ascending order."""
 
-    dependencies: Annotated[list[Dependency], Meta(description="The first 10,000.")]
+    dependencies: Annotated[
+        list[Dependency], Meta(description="The first 10,000 edges of the graph.")
+    ]
     total: int
     coverage: Coverage
 
 
 class _Own(NamedTuple):
-    """The services of a subscriber."""
+    """The services that a subscriber itself provides."""
 
     services: tuple[str, ...]
     guessed: bool
@@ -141,7 +188,7 @@ class UserSubscribers:
         self._slicer = TimeSlicer(user.user)
         self._missing: dict[str, str] = {}
         self._at_address: dict[str, dict[str | None, dict[str, None]]] = {}
-        """The services by the user who registered them; None: by any."""
+        """Caches the services at each address, by the user who registered them. The key None covers all users."""
 
     async def of_service(self, name: str, limit: int, deadline: float) -> ServiceSubscribers:
         """Returns the subscribers of a service."""
@@ -174,14 +221,15 @@ class UserSubscribers:
         )
 
     async def dependencies(self, deadline: float) -> Dependencies:
-        """Returns who follows the services that the user operates, and what the user's own programs follow."""
+        """Returns the edges that lead to the services that the user operates, or from the user's own programs."""
 
         def require() -> None:
             self._user.require_user()
             self._user.require_some(Access.WRITE, keys_of(EVERY))
 
         operates = cache(lambda service: self._catalog.lacks_to_operate(service) is None)
-        # Those who follow all services follow the user's, too.
+        # A user who operates any service may see the subscribers that follow `EVERY`, since they follow that service
+        # too.
         operator = self._user.rights.root
         for name in () if operator else self._catalog.services():
             if operator := operates(name):
@@ -196,7 +244,7 @@ class UserSubscribers:
         found: dict[tuple[str, str, str], Dependency] = {}
         counted: set[tuple[str, ...]] = set()
         async for row, own in self._rows(EVERY, require, wanted, deadline):
-            # Of several services at one address, any may be the caller.
+            # If several services are at the subscriber's address, any of them may be the caller, so none is named.
             callers = () if own.guessed and len(own.services) > 1 else own.services
             user = row.user if not callers and self._may_know(row) else ""
             for caller in callers or ("",):
@@ -226,7 +274,10 @@ class UserSubscribers:
         wanted: Callable[[SubscriberRow], bool],
         deadline: float,
     ) -> AsyncIterator[tuple[SubscriberRow, _Own]]:
-        """Yields what all members report, and notes those who don't. `require`: checks the user's rights."""
+        """Yields the subscribers that the members report, and records missing or incomplete reports in `_missing`.
+
+        `require` checks the user's rights.
+        """
         await listing.catch_up(self._user, self._catalog, deadline, local=False)
         require()
         members = sorted((each.peer for each in self._user.members()), key=lambda peer: peer.name)
@@ -251,7 +302,7 @@ class UserSubscribers:
                         yield row, await self._own(row)
 
     async def _own(self, row: SubscriberRow) -> _Own:
-        """Returns the services of a subscriber. Those that the user may not discover have no effect on the result."""
+        """Returns the services that a subscriber provides, ignoring services that the user may not discover."""
         state, names = self._catalog.subscribers.state, set[str]()
         for session in row.sessions:
             if state.session_key_count(session) <= SESSION_KEYS_MAX:
@@ -293,7 +344,7 @@ class UserSubscribers:
 
 
 def _place(each: Subscriber) -> tuple[Any, ...]:
-    """Returns the sort key. It has nothing that the user may not know."""
+    """Returns a subscriber's sort key. It uses only fields that the user may see, so the order reveals nothing."""
     own = not each.services, each.services, each.guessed
     who = each.user is None, each.user or "", each.address or ""
     return each.follows_all, *own, *who, each.interface
