@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Cluster`: status, members and snapshots. membership.py has the changes of members."""
+"""The service `coordinator.v1.Cluster`: status, members and snapshots. membership.py changes the membership."""
 
 from __future__ import annotations
 
