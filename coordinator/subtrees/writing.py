@@ -89,6 +89,16 @@ class Change(Struct, frozen=True, gc=False):
     expected: int | None = None
     origin: bytes | None = None
 
+    @property
+    def exact(self) -> bool:
+        """Whether the change expects a revision, in which case it also replaces the key's session and flags."""
+        return self.expected is not None
+
+    @property
+    def from_file(self) -> bool:
+        """Whether the item was read from a file rather than from a cluster."""
+        return not self.item.revision and self.origin is None
+
 
 @dataclass(frozen=True)
 class Mode:
@@ -99,6 +109,15 @@ class Mode:
     origin_revision: int = 0
     blind: bool = False
     """Put every key, whatever is there; it stays in its session. The right to write is enough for that."""
+
+
+class _Content(Struct, frozen=True, gc=False):
+    """The parts of a key that a put sets. `flags` and `lock_index` are Consul's metadata."""
+
+    value: bytes = b""
+    session: int = 0
+    flags: int = 0
+    lock_index: int = 0
 
 
 class Plan:
@@ -290,8 +309,10 @@ class Plan:
 
     def _compare(self, key: bytes, now: KeyValue | None) -> None:
         self._user.require(Range(Selector(key)))
-        revision = 0 if now is None else now.mod_revision
-        self.compares.append(unchanged(key, revision))
+        self.compares.append(unchanged(key, _revision_of(now)))
+
+    def _may_read(self, key: bytes) -> bool:
+        return not self._user.rights.missing(Range(Selector(key)))
 
     # --- keys -------------------------------------------------------------------------------------
 
@@ -311,7 +332,7 @@ class Plan:
             guards.require_removable(self._store, origin)
             if self._store.has_contenders(origin.key):
                 raise Refused(_LOCK_IN_USE)
-        outcome = self._put(change, now, held=origin is not None)
+        outcome = self._put(change, now, moving=origin is not None)
         if origin is not None and outcome <= Outcome.CHANGED:
             self._compare(origin.key, origin)
             self.ops.append(DeleteRange(Selector(origin.key)))
@@ -333,81 +354,130 @@ class Plan:
         self.ops.append(DeleteRange(Selector(now.key)))
         return Outcome.DELETED
 
-    def _put(self, change: Change, now: KeyValue | None, *, held: bool) -> Outcome:
-        """`held`: the key must be as it was found even if nothing is written."""
-        item, mode, exact = change.item, self._mode, change.expected is not None
-        value = item.value
-        assert value is not None
-        details, session = item.details, session_id(item.session)
-        locks = details.outlives_session or (details.lock_index and now is not None)
-        if session and locks and (now is None or now.session != session):
-            # The value returns without Consul's lock, which its holder may have given up.
-            item, session = replace(item, session=0), 0
-        had = (0, 0) if now is None else (now.flags, now.lock_index)
-        flags = (
-            (details.flags or 0, details.lock_index) if exact or details.flags is not None else had
-        )
-        flags = flags[0], max(flags[1], had[1])  # The lock index tells one holder from the next.
-        if now is not None and now.session != session and not exact:
-            flags = had if mode.blind and now.session and had[1] else (flags[0], had[1])
-            if now.session and not mode.blind:
-                equal = not session and (now.value, had) == (item.value, flags)
-                if not (equal and self._store.outlives_session(now)):
-                    if not mode.overwrite:
-                        return Outcome.EXISTS
-                    raise Refused(_IN_SESSION)
-                session = now.session
+    def _put(self, change: Change, now: KeyValue | None, *, moving: bool) -> Outcome:
+        """Plans the write of one key. `now` is the existing key, and `moving` means that the origin will be deleted."""
+        key = change.item.key
+        change = _without_lost_lock(change, now)
+        wanted = self._resolve_session(change, now, self._wanted_content(change, now))
+        if wanted is None:
+            if self._mode.overwrite:
+                raise Refused(_IN_SESSION)
+            return Outcome.EXISTS
         saved, same_znode = self._znode(change)
         owner = self._owner_of(change)
-        same = (
-            now is not None
-            and not (mode.blind and self._user.rights.missing(Range(Selector(item.key))))
-            and same_znode
-            and self._keeps_owner(now, owner)
-            and (now.value, now.session, had) == (item.value, session, flags)
-        )
-        from_file = not item.revision and change.origin is None
-        if from_file and item.key.startswith(TEXTS) and not is_missing(self._store.state, item.key):
+        same = same_znode and self._is_unchanged(now, wanted, owner)
+        if self._is_left_out(change):
             if not same:
                 self._note(TEXT_LEFT_OUT)
             return Outcome.SAME
-        if not same:
-            if exact and change.expected != (0 if now is None else now.mod_revision):
-                return Outcome.STALE
-            if now is not None and not exact and not mode.overwrite:
-                return Outcome.EXISTS
-        if same and (not mode.blind or details.author):
-            if held:
-                self._compare(item.key, now)
+        always_written = self._mode.blind and not change.item.details.author
+        if same and not always_written:
+            if moving:
+                # The origin may only be deleted while this copy is unchanged.
+                self._compare(key, now)
             return Outcome.SAME
-        returns = change.origin == item.key and (exact or mode.blind)
+        conflict = self._conflict(change, now)
+        if conflict is not None and not same:
+            return conflict
+        put = self._checked_put(change, now, wanted)
+        author, put = guards.authored(self._store, self._user, put, owner)
+        if self._needs_compare(change, now, saved):
+            self._compare(key, now)
+        self._add_put(author, put, now, saved)
+        return Outcome.CREATED if now is None else Outcome.CHANGED
+
+    def _wanted_content(self, change: Change, now: KeyValue | None) -> _Content:
+        """Returns the item's value and session, with the flags and the lock index that the key should get."""
+        item, present = change.item, _content_of(now)
+        assert item.value is not None
+        session, flags, lock_index = session_id(item.session), present.flags, present.lock_index
+        if change.exact or item.details.flags is not None:
+            other_session = now is not None and now.session != session and not change.exact
+            locked = present.session != 0 and present.lock_index != 0
+            keeps_holders_flags = self._mode.blind and locked and other_session
+            if not keeps_holders_flags:
+                flags = item.details.flags or 0
+            if not other_session:
+                # The lock index distinguishes one holder from the next, so it never decreases.
+                lock_index = max(lock_index, item.details.lock_index)
+        return _Content(item.value, session, flags, lock_index)
+
+    def _resolve_session(
+        self, change: Change, now: KeyValue | None, wanted: _Content
+    ) -> _Content | None:
+        """Returns `wanted` with the session to write, or None if the existing key's session prevents the write."""
+        if now is None or now.session in (0, wanted.session) or change.exact or self._mode.blind:
+            return wanted
+        # An item without a session matches a key that differs only in being locked through Consul's API.
+        locked = replace(wanted, session=now.session)
+        if not wanted.session and locked == _content_of(now) and self._store.outlives_session(now):
+            return locked
+        return None
+
+    def _is_unchanged(self, now: KeyValue | None, wanted: _Content, owner: str) -> bool:
+        """Returns whether the key already has the wanted content and owner, and the user may know that."""
+        if now is None or (self._mode.blind and not self._may_read(now.key)):
+            return False
+        return self._keeps_owner(now, owner) and _content_of(now) == wanted
+
+    def _is_left_out(self, change: Change) -> bool:
+        """Returns whether to skip the text of a Consul policy, role or auth method: files only add missing texts."""
+        key = change.item.key
+        return change.from_file and key.startswith(TEXTS) and not is_missing(self._store.state, key)
+
+    def _conflict(self, change: Change, now: KeyValue | None) -> Outcome | None:
+        """Returns the outcome if the request does not allow changing the key, or None if it does."""
+        if change.exact:
+            if change.expected != _revision_of(now):
+                return Outcome.STALE
+        elif now is not None and not self._mode.overwrite:
+            return Outcome.EXISTS
+        return None
+
+    def _checked_put(self, change: Change, now: KeyValue | None, wanted: _Content) -> Put:
+        """Returns the put that writes `wanted`. Raises Refused if it breaks a rule for kinds, locks or sessions."""
+        item, present = change.item, _content_of(now)
+        returns = change.origin == item.key and (change.exact or self._mode.blind)
         guards.require_writable(self._store, item, now, returns=returns)
-        put = Put(item.key, value, session)
-        if flags != had:
+        put = Put(item.key, wanted.value, wanted.session)
+        if wanted.flags != present.flags or wanted.lock_index != present.lock_index:
             self._require_version(DETAILS_VERSION)
-            put = DetailedPut(item.key, value, session, flags=flags[0], lock_index=flags[1])
-        if mode.blind and not exact:
+            put = DetailedPut(
+                put.key, put.value, put.session, flags=wanted.flags, lock_index=wanted.lock_index
+            )
+        if self._mode.blind and not change.exact:
             put = many_keys.keeping_session(self._user, put)
         if now is not None:
             guards.require_holder(self._store, put, now)
         elif self._is_queue(item.key.rpartition(b"/")[0]):
             raise Refused("it would stand in the queue of a lock that is in use")
-        if session and (now is None or now.session != session):
+        joins_session = wanted.session not in (0, present.session)
+        if joins_session:
             guards.require_closable(self._store, self._user, put, returns=returns)
-        author, put = guards.authored(self._store, self._user, put, owner)
-        lockable = had[1] and not self._user.rights.missing(Range(Selector(item.key)))
-        if not mode.blind or exact or lockable or (saved is not None and saved.acl is not None):
-            self._compare(item.key, now)
+        return put
+
+    def _needs_compare(
+        self, change: Change, now: KeyValue | None, saved: SavedZnode | None
+    ) -> bool:
+        """Returns whether the put must fail if the key changes before the transaction runs."""
+        if change.exact or not self._mode.blind:
+            return True
+        is_readable_lock = now is not None and now.lock_index != 0 and self._may_read(now.key)
+        sets_acl = saved is not None and saved.acl is not None
+        return is_readable_lock or sets_acl
+
+    def _add_put(
+        self, author: str, put: Put, now: KeyValue | None, saved: SavedZnode | None
+    ) -> None:
+        """Adds a put and its znode metadata to the transaction of its author."""
         if author == self._user.user:
             self.ops.append(put)
         else:
-            found = unchanged(item.key, 0 if now is None else now.mod_revision)
-            self._owned.setdefault(author, []).append((found, put))
+            self._owned.setdefault(author, []).append((unchanged(put.key, _revision_of(now)), put))
         if saved is not None:
             self._znodes.append(saved)
             self._acl_bytes += acls.size_of(saved.acl or ())
-        self._acls[item.key] = None if saved is None else saved.acl
-        return Outcome.CREATED if now is None else Outcome.CHANGED
+        self._acls[put.key] = None if saved is None else saved.acl
 
     def _owner_of(self, change: Change) -> str:
         """Returns for whom an item is to act; empty: for whoever writes it."""
@@ -485,7 +555,7 @@ class Plan:
         wanted = self._acl_of(change, details)
         if wanted == present:
             return None
-        if change.expected is not None and self._may_change(present):
+        if change.exact and self._may_change(present):
             return wanted
         if acls.is_within(present, wanted):
             self._note("it keeps its ACL, which allows less")
@@ -593,6 +663,24 @@ class Plan:
         raise Refused(
             f"the znode {spell_key(path)} allows more than the old parent of its children did: give it that ACL first"
         )
+
+
+def _content_of(kv: KeyValue | None) -> _Content:
+    return _Content() if kv is None else _Content(kv.value, kv.session, kv.flags, kv.lock_index)
+
+
+def _revision_of(kv: KeyValue | None) -> int:
+    return 0 if kv is None else kv.mod_revision
+
+
+def _without_lost_lock(change: Change, now: KeyValue | None) -> Change:
+    """Drops the item's session if writing it would retake a Consul lock, which its holder may have given up."""
+    item = change.item
+    is_lock = item.details.outlives_session or (item.details.lock_index != 0 and now is not None)
+    still_held = now is not None and now.session == session_id(item.session)
+    if is_lock and not still_held:
+        return replace(change, item=replace(item, session=0))
+    return change
 
 
 def _any_below(folder: bytes, ascending: Sequence[Put]) -> bool:

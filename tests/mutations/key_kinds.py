@@ -37,11 +37,17 @@ MUTATIONS = [
     Mutation(
         "a-value-returns-without-its-lock",
         WRITING,
-        "if session and locks and",
+        "if is_lock and",
         "if False and",
         KINDS,
     ),
-    Mutation("a-lock-index-never-goes-back", WRITING, "max(flags[1], had[1])", "flags[1]", KINDS),
+    Mutation(
+        "a-lock-index-never-goes-back",
+        WRITING,
+        "max(lock_index, item.details.lock_index)",
+        "item.details.lock_index",
+        KINDS,
+    ),
     Mutation(
         "the-znode-of-a-lock-stays", WRITING, "self._store.has_contenders(now.key)", "False", KINDS
     ),

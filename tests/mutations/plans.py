@@ -95,7 +95,7 @@ MUTATIONS = [
     Mutation(
         "a-split-page-deletes-last",
         f"{CLI}/mover.py",
-        "if 0 < len(deletes) < len(page):",
+        "if writes and deletes:",
         "if False:",
         TESTS,
     ),

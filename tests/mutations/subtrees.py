@@ -15,7 +15,7 @@ MUTATIONS = [
     Mutation(
         "an-import-confirms-no-value-to-a-writer",
         WRITING,
-        "mode.blind and self._user.rights.missing(Range(Selector(item.key)))",
+        "self._mode.blind and not self._may_read(now.key)",
         "False",
         DETAILS,
     ),

@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from coordinator_common.configuration.documents import FORMATS
@@ -40,8 +41,12 @@ OTHER_TOOLS = (
 
 _UNSAFE = re.compile(r'[%/\\:*?"<>|\x00-\x1f\x7f]|^\.|\.(?=schema$)')
 
-Owner = tuple[str, str]
-"""An application and a profile."""
+
+class Owner(NamedTuple):
+    """The application and the profile that a file is for."""
+
+    application: str
+    profile: str
 
 
 @dataclass(frozen=True)
@@ -87,42 +92,74 @@ def match_files(
     `files`: with names that are said to be applications. `stored`: the documents in the cluster.
     """
     certain = {path: _certain_owner(path) for path in files}
-    existing = {(place.application, place.profile) for place in stored}
+    existing = {Owner(place.application, place.profile) for place in stored}
     known = existing | set(filter(None, certain.values()))
-    applications = {application for application, _ in known}
-    profiles = {profile for _, profile in known} | USUAL_PROFILES
-    stems = {unquote(path.stem) for path in files}
-    # `orders-api-prod.yml` shows that `orders-api.yml` beside it is an application.
-    applications |= {
-        application
-        for path in files
-        for application, profile in _splits(path.stem)[1:]
-        if not certain[path] and profile in profiles and application in stems
-    }
+    profiles = {each.profile for each in known} | USUAL_PROFILES
+    applications = {each.application for each in known} | _implied_applications(certain, profiles)
     found = {}
-    # An application's own file comes before those of its profiles.
+    # Shorter names come first, so that an application is known before the files of its profiles are matched.
     for path in sorted(files, key=lambda path: (len(path.stem), path)):
-        splits = _splits(path.stem)
-        named = [each for each in splits if each[0] in files[path] or each in existing]
-        of_known = [each for each in splits if each[0] in applications]
-        with_profile = [each for each in splits[1:] if each[1] in profiles]
-        sure = named or [each for each in of_known if each in (splits[0], *with_profile)]
-        owner = certain[path] or (sure or of_known or with_profile[::-1] or splits)[0]
-        guessed = not (certain[path] or sure or len(splits) == 1 or owner in with_profile)
-        application, profile = owner
-        applications.add(application)
-        if profile == DEFAULT_PROFILE:
-            folders = [name for name in path.parts[:-1] if name in USUAL_PROFILES]
-            profile = folders[-1] if folders else profile
-        found[path] = Match(Place(application, profile, label, format_of(path)), guessed)
+        owner, guessed = certain[path], False
+        if owner is None:
+            owner, guessed = _likely_owner(path.stem, files[path], existing, applications, profiles)
+        applications.add(owner.application)
+        place = Place(owner.application, _profile_of(path, owner), label, format_of(path))
+        found[path] = Match(place, guessed)
     return found
+
+
+def _implied_applications(
+    certain: Mapping[PurePosixPath, Owner | None], profiles: Collection[str]
+) -> set[str]:
+    """Returns the names that have both a file of their own and a file for a known profile.
+
+    For example, `orders-api-prod.yml` shows that `orders-api.yml` is the file of an application.
+    """
+    stems = {unquote(path.stem) for path in certain}
+    return {
+        application
+        for path, owner in certain.items()
+        for application, profile in _splits(path.stem)[1:]
+        if owner is None and profile in profiles and application in stems
+    }
+
+
+def _likely_owner(
+    stem: str,
+    declared: Collection[str],
+    existing: Collection[Owner],
+    applications: Collection[str],
+    profiles: Collection[str],
+) -> tuple[Owner, bool]:
+    """Returns the reading of a file name that has the best evidence, and whether that reading is a guess."""
+    splits = _splits(stem)
+    whole_name, *hyphenated = splits
+    for each in splits:
+        if each.application in declared or each in existing:
+            return each, False
+    with_known_profile = [each for each in hyphenated if each.profile in profiles]
+    for each in (whole_name, *with_known_profile):
+        if each.application in applications:
+            return each, False
+    for each in hyphenated:
+        if each.application in applications:
+            return each, True
+    if with_known_profile:
+        return with_known_profile[-1], False
+    return whole_name, bool(hyphenated)
+
+
+def _profile_of(path: PurePosixPath, owner: Owner) -> str:
+    """Returns the profile of a file. If its name has none, the innermost folder such as `prod/` decides."""
+    folders = [name for name in path.parts[:-1] if name in USUAL_PROFILES]
+    return folders[-1] if folders and owner.profile == DEFAULT_PROFILE else owner.profile
 
 
 def _splits(stem: str) -> list[Owner]:
     """Returns all ways to read a name, the longest application first."""
     hyphens = [index for index in range(len(stem) - 2, 0, -1) if stem[index] == "-"]
     parts = [(stem, DEFAULT_PROFILE), *((stem[:index], stem[index + 1 :]) for index in hyphens)]
-    return [(unquote(application), unquote(profile)) for application, profile in parts]
+    return [Owner(unquote(application), unquote(profile)) for application, profile in parts]
 
 
 def _certain_owner(path: PurePosixPath) -> Owner | None:
@@ -132,8 +169,8 @@ def _certain_owner(path: PurePosixPath) -> Owner | None:
     home = folders[-1] if folders else SHARED
     for application, profile in _splits(path.stem)[::-1]:
         if application in (SHARED, home):
-            return home, profile
-    return (home, path.stem) if folders and path.stem in USUAL_PROFILES else None
+            return Owner(home, profile)
+    return Owner(home, path.stem) if folders and path.stem in USUAL_PROFILES else None
 
 
 def name_files(

@@ -154,7 +154,35 @@ class Mover:
         return found if all(values.get(each.key) == wanted[each.key] for each in found) else []
 
     def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
-        """`above`: the folders of earlier pages in which this one begins."""
+        """Writes a page. `above` has the folders from earlier pages that contain the page's first item."""
+        sent = {
+            each.item.place: each for each in (*self._prerequisites(above, page), *above, *page)
+        }
+        numbers = {place: number for number, place in enumerate(sorted(sent))}
+        request = pb.WriteSubtreeRequest(
+            changes=(_message(sent[place]) for place in numbers),
+            overwrite=self.overwrite,
+            move=self.move,
+            origin_revision=self.origin_revision,
+            dry_run=self.dry_run,
+        )
+        try:
+            reply = self.cluster.ask(WRITE, request)
+        except errors.RequestRefused as error:
+            if not _may_pass_in_parts(error):
+                raise
+            return self._write_in_parts(above, page, str(error))
+        results = [
+            Result(change, reply.outcomes[number], reply.notes.get(number, ""))
+            for change in page
+            for number in [numbers[change.item.place]]
+        ]
+        if not self.dry_run:
+            self.revisions += reply.revisions or self._inferred(reply.header.revision, results)
+        return results
+
+    def _prerequisites(self, above: Sequence[Change], page: Sequence[Change]) -> list[Change]:
+        """Returns the planned changes that the server must also see to judge a page in a dry run."""
         # Whether a folder is protected well enough depends on the ACL that its znode is to get.
         folders = (each.item for each in (*above, *page) if each.item.is_folder)
         parents = (
@@ -169,40 +197,23 @@ class Mover:
             if each.item.key.startswith(SCHEMAS + b"/") and not each.delete
             for end in (b"", NEXT.encode())
         )
-        sent = {each.item.place: each for each in (*parents, *documents, *above, *page) if each}
-        numbers = {place: number for number, place in enumerate(sorted(sent))}
-        request = pb.WriteSubtreeRequest(
-            changes=(_message(sent[place]) for place in numbers),
-            overwrite=self.overwrite,
-            move=self.move,
-            origin_revision=self.origin_revision,
-            dry_run=self.dry_run,
-        )
-        try:
-            reply = self.cluster.ask(WRITE, request)
-        except errors.RequestRefused as error:
-            if error.reason not in _OF_ONE_ITEM and (
-                error.reason or not isinstance(error, errors.LimitExceeded)
-            ):
-                raise
-            deletes = [each for each in page if each.delete]
-            if 0 < len(deletes) < len(page):
-                results = self._write(above, [each for each in page if not each.delete])
-                if all(each.outcome in DONE for each in results):
-                    return results + self._write((), deletes)
-                return results + [Result(each, REFUSED, HELD_BACK) for each in deletes]
-            halves = list(_pages((*above, *page), (len(page) + 1) // 2, skip=len(above)))
-            if len(halves) == 1:
-                return [Result(change, REFUSED, str(error)) for change in page]
-            return [result for half in halves for result in self._write(*half)]
-        results = [
-            Result(change, reply.outcomes[number], reply.notes.get(number, ""))
-            for change in page
-            for number in [numbers[change.item.place]]
-        ]
-        if not self.dry_run:
-            self.revisions += reply.revisions or self._inferred(reply.header.revision, results)
-        return results
+        return [each for each in (*parents, *documents) if each]
+
+    def _write_in_parts(
+        self, above: Sequence[Change], page: Sequence[Change], refusal: str
+    ) -> list[Result]:
+        """Splits a refused page and writes the parts. If it can't be split, its changes get `refusal` as their note."""
+        writes = [each for each in page if not each.delete]
+        deletes = [each for each in page if each.delete]
+        if writes and deletes:
+            results = self._write(above, writes)
+            if all(each.outcome in DONE for each in results):
+                return results + self._write((), deletes)
+            return results + [Result(each, REFUSED, HELD_BACK) for each in deletes]
+        halves = list(_pages((*above, *page), (len(page) + 1) // 2, skip=len(above)))
+        if len(halves) == 1:
+            return [Result(change, REFUSED, refusal) for change in page]
+        return [result for half in halves for result in self._write(*half)]
 
     def _inferred(self, revision: int, results: list[Result]) -> list[int]:
         """Returns the revisions of a page for nodes of earlier releases, which don't list them."""
@@ -221,6 +232,13 @@ class Mover:
 def is_one_page(changes: Iterable[Change], scale: int) -> bool:
     """Returns whether changes are sent in one request."""
     return next(islice(_pages(changes, scale=scale), 1, None), None) is None
+
+
+def _may_pass_in_parts(error: errors.RequestRefused) -> bool:
+    """Returns whether a page may have been refused only because of its size or of a single item."""
+    if error.reason:
+        return error.reason in _OF_ONE_ITEM
+    return isinstance(error, errors.LimitExceeded)
 
 
 def _message(change: Change) -> pb.SubtreeChange:
