@@ -166,8 +166,8 @@ class SessionReader:
     async def list_sessions(self, call: HttpCall, query: SessionsQuery) -> Sessions:
         """Returns the open sessions, a page at a time.
 
-        `search` looks in ids, users, protocols, metadata and first keys. `text` does the same, and its values `etcd`
-        and `native` also match the sessions whose `protocol` is null.
+        `search` looks in ids, users, protocols, metadata and first keys. `text` does the same, and also matches a
+        session's exact number of keys. Its values `etcd` and `native` match the sessions whose `protocol` is null, too.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
@@ -229,7 +229,9 @@ def _is_found(call: HttpCall, session: Session, query: SessionsQuery) -> bool:
     shown_metadata = session.metadata | ({"service": service} if service else {})
     pairs = (" ".join(map("=".join, each.items())) for each in (session.metadata, shown_metadata))
     texts = session.id, session.user or "", session.protocol, session.first_key or "", *pairs
-    terms = () if session.protocol else ("etcd", "native", "etcd or native")
+    terms = [str(session.keys)]
+    if not session.protocol:
+        terms += ["etcd", "native", "etcd or native"]
     return finds(query.search, texts) and finds(query.text, texts, terms)
 
 

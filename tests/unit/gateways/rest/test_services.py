@@ -10,7 +10,7 @@ import pytest
 from coordinator.catalog.instances import parse_object
 from coordinator.catalog.writing import registration
 from coordinator.gateways.rest import sessions
-from coordinator.state.commands import Compact
+from coordinator.state.commands import Compact, SessionOpen
 from coordinator_client._services.instances import Instance as ClientInstance
 from tests.support.waiting import soon, until
 from tests.unit.gateways.rest.conftest import Rest
@@ -318,6 +318,13 @@ async def test_an_invalid_definition_is_no_instance(rest: Rest) -> None:
     await rest.ask("DELETE", "/keys/services/web/instances/1")
     (removed,) = (await service(rest))["removed"]
     assert (removed["id"], removed["address"]) == ("1", None)
+
+
+async def test_sessions_are_found_by_their_number_of_keys(rest: Rest) -> None:
+    for id in 7, 8:
+        await rest.node.propose(SessionOpen(id, 60_000), rest.node.timing.deadline())
+    await rest.put("/keys/a?session=8", b"")
+    assert [each["id"] for each in (await rest.get("/sessions?text=0")).json["sessions"]] == ["7"]
 
 
 async def test_sessions_are_searched_and_shown(rest: Rest, monkeypatch) -> None:
