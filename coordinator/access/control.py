@@ -62,7 +62,7 @@ class AccessControl:
         translate: Translate = lambda error, call: error,
         waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> tuple[Service, ...]:
-        """Returns services for a server, which pass each call on to the services that `build` makes for its user.
+        """Returns gRPC services that dispatch each call to the services that `build` creates for the caller.
 
         `translate` converts the refusals of the access layer, for a protocol that has errors of its own.
         `waits_while_stale` returns whether a stale member lets a call wait for a while; see `Host.grpc`.

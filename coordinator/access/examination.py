@@ -24,7 +24,7 @@ VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
 
 def without_details(vitals: VitalsT) -> VitalsT:
-    """Returns vitals without the errors of backups and reloads, which may name local files, and without keys."""
+    """Returns a member's vitals with key names hidden, and also backup and reload errors, which may name files."""
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
     skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
     files = tuple(

@@ -33,7 +33,7 @@ def invalid_token() -> RequestError:
 
 
 def not_set_up() -> RequestError:
-    """Returns the error for clients on other machines while there are no users yet."""
+    """Returns the error for clients on other machines while authentication is still off."""
     return RequestError(
         Status.FAILED_PRECONDITION,
         "NOT_SET_UP",
@@ -120,7 +120,10 @@ class Identifier:
             self._record(Event(kind=LOGIN, user=ROOT, client=host_of(call.peer), details=details))
 
     def seconds_left(self, call: Call) -> float | None:
-        """Returns the seconds until the token of a just identified call expires, or None if no token expires."""
+        """Returns the seconds until a call's token expires, or None if the call has no token that expires.
+
+        The call must just have been identified.
+        """
         accounts = self._node.state.accounts
         token = _token_of(call) if accounts.enabled else None
         return None if token is None else self._verifier.seconds_left(accounts, token)

@@ -71,7 +71,7 @@ class _Login(NamedTuple):
 
     epoch: int
     token: str
-    """A token that does not expire, for clients that keep using their password as their credentials."""
+    """A token that does not expire. It is used internally for clients that send their password instead of a token."""
 
 
 class Logins:
@@ -165,7 +165,10 @@ class Logins:
 
     @contextmanager
     def _recorded(self, name: str) -> Iterator[None]:
-        """Records the result of a login in the audit log. Refuses at once if no password could succeed."""
+        """Records the result of a login in the audit log.
+
+        Raises RequestError at once if authentication is off, or if the name is too long to be a user's.
+        """
         result = "CANCELLED"
         try:
             accounts = self._node.state.accounts

@@ -33,7 +33,7 @@ def keys_of(service: str) -> Selector:
 
 
 def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
-    """Yields the services whose keys may lie entirely within the key range `part`. `names` must be sorted."""
+    """Yields the names of the services whose keys may all be in the key range `part`. `names` must be sorted."""
     low = part.key[len(ROOT) :].decode("latin-1")
     end = len(names)
     if part.end is not None and part.end.startswith(ROOT):
@@ -144,7 +144,7 @@ class UserCatalog:
         return (names if self.shows(EVERY) else self.among(names))[:RECORDS_MAX]
 
     def lacks_to_operate(self, service: str) -> Need | None:
-        """Returns a right that the user lacks for discovering or registering a service, or None if it has both."""
+        """Returns a right that the user lacks to discover or register a service, or None if the user may do both."""
         instances = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
         needs = Need(Access.READ, *bounds(keys_of(service))), Need(Access.WRITE, *bounds(instances))
         return next((need for need in needs if not self._user.rights.allow(need)), None)
@@ -282,8 +282,8 @@ class UserCatalog:
 
     @property
     def revision(self) -> int:
-        # A user with limited rights gets `seen`, because the revision of the last change would reveal when hidden
-        # services change.
+        # A user with limited rights gets `seen` (the latest revision that the catalog has processed), because the
+        # revision of the last change would reveal when hidden services change.
         return self._catalog.revision if self.shows(EVERY) else self._catalog.seen
 
     @property

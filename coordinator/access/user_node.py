@@ -149,9 +149,9 @@ def _always_on() -> RequestError:
 
 def _needs_root(put: Put) -> bool:
     # Three kinds of put need the role root. A certificate's revocation can't be undone, and could lock out root and the
-    # members. An entry for a registry publishes the keys of other users. A webhook in a session could forge its owner:
-    # when a session ends, its keys may be rewritten in the cluster's name, and a webhook written in that name is
-    # trusted to say who owns it.
+    # members. An entry under `REGISTRIES` makes the catalog publish keys, which may belong to other users. A webhook in
+    # a session could forge its owner: when a session ends, its keys may be rewritten in the cluster's name, and a
+    # webhook written in that name is trusted to say who owns it.
     return put.key.startswith(
         (REVOKED, REGISTRIES, WEBHOOKS) if put.session else (REVOKED, REGISTRIES)
     )
@@ -243,7 +243,7 @@ class UserNode:
             for key in keys:
                 need = Need(access, key, key + b"\0")
                 if not rights.allow(need):
-                    # The error must not name the key.
+                    # Only the audit log names the key. The error does not, because the user has no access to the key.
                     raise self._refusal(denial(self._user, need), _not_own(), CLIENT.get())
             raise self._refusal(denial_of_sessions(self._user, [id]), _not_own(), CLIENT.get())
 

@@ -121,7 +121,7 @@ class UserQuotas:
             yield each
 
     def _usage_of(self, name: str, stored: tuple[int, int, int] | None = None) -> Usage:
-        """Returns a row of the report. `stored` replaces the user's own keys, sessions and space."""
+        """Returns a user's usage. If `stored` is given, it supplies the key count, session count and space."""
         shares, state = self._shares, self._shares.state
         stored = stored or (
             state.key_holdings.of(name).count,
@@ -135,7 +135,11 @@ class UserQuotas:
         return Usage(name, *stored, shares.writes[name], **held)
 
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
-        """Returns the numbers of requests refused by quotas (per kind and resource) and fair shares (per resource)."""
+        """Returns two tables that count refused requests.
+
+        The first counts refusals due to quotas, by kind and resource. The second counts refusals due to fair shares, by
+        resource.
+        """
         self._user.require_root()
         return self._shares.quotas.refusals, self._shares.refusals
 

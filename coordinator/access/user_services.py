@@ -218,7 +218,8 @@ class UserServices:
                 ):
                     await self._find(stream).streams[name](stream)
             except RequestError as error:
-                # The refusal is final for streams that are meant to work without a majority, such as etcd's snapshots.
+                # Don't make the refusal retryable for streams that are meant to work without a majority, such as etcd's
+                # snapshots.
                 final = method.checks_staleness and self._waits_while_stale(stream)
                 raise self._judged(error, stream, final=final) from None
 

@@ -36,7 +36,7 @@ ITEMS_MAX = 10_000
 SERVICES_MAX = 10
 """The maximum number of services that are listed as provided by one subscriber."""
 SESSION_KEYS_MAX = 1_000
-"""A session with more keys is not searched for registrations."""
+"""The maximum number of keys that a subscriber's session may have to be searched for registered services."""
 SORTED_AT_ONCE = 1_000
 
 NOT_SEEN = (
@@ -54,7 +54,8 @@ class Coverage(Struct, kw_only=True):
     missing: Annotated[
         dict[str, str],
         Meta(
-            description="Maps each node whose subscribers are partly or wholly missing to the reason."
+            description="The nodes whose subscribers are partly or wholly missing from the response, each with the "
+            "reason."
         ),
     ]
     not_seen: Annotated[
@@ -64,7 +65,7 @@ class Coverage(Struct, kw_only=True):
 
 
 class Subscriber(Struct, kw_only=True, gc=False):
-    """The programs of one user at one address that use one interface."""
+    """A subscriber of a service. Programs with the same user, address and API count as one subscriber."""
 
     user: Annotated[
         str | None,
@@ -332,7 +333,7 @@ class UserSubscribers:
     async def _first(
         self, items: Iterable[ItemT], key: Callable[[ItemT], Any], limit: int = ITEMS_MAX
     ) -> list[ItemT]:
-        """Returns the first items in ascending order."""
+        """Returns the `limit` smallest items in ascending order."""
         remaining, runs, first = iter(items), [], []
         while run := sorted(islice(remaining, SORTED_AT_ONCE), key=key):
             runs.append(run)

@@ -170,7 +170,7 @@ class Checks:
         self.update(registry)
 
     def expire_restored(self) -> None:
-        """Expires the restored results that no run has confirmed yet, except for the reports of TTL checks."""
+        """Expires the restored results of the checks that have not run again yet. TTL checks keep their results."""
         for running in self.running.values():
             if running.type != TTL and running.expires_at < math.inf:
                 self._expire(running)

@@ -160,7 +160,7 @@ class Options(Certificates):
 
     @property
     def denies(self) -> bool:
-        """Whether callers without a token are meant to be refused."""
+        """Whether the default ACL policy is `deny`, which means that callers without a token must be refused."""
         return "deny" in (self.acl.default_policy, self.acl_default_policy)
 
     @property

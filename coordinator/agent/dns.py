@@ -91,7 +91,7 @@ class Answers(Forwarder):
         self._token = ""
         """The token with which the cached answers were fetched."""
         self._refused: dict[str, float] = {}
-        """The token for DNS, if the cluster has refused it, with the time when it is tried again."""
+        """Maps the DNS token to the time when it will be retried. It is empty unless the cluster refused the token."""
         self._logged_at: dict[str, float] = {}
 
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
@@ -160,8 +160,8 @@ class Answers(Forwarder):
                 self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
                 self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
             elif isinstance(error, Unavailable) and clock() - began > ATTEMPT_S / 2:
-                # Skip the wait only after slow failures. If the nodes fail at once, waiting for them does not delay the
-                # next query.
+                # The nodes failed slowly, so serve cached answers without waiting for a while. This is not needed if
+                # the nodes fail at once, because asking them then does not delay the next query.
                 self._silent_until = clock() + SILENT_S
             return None
         if wishes and FOLLOWED not in reply.headers:

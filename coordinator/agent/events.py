@@ -13,7 +13,7 @@ Listed = list[dict[str, Any]]
 
 
 class Events:
-    """Selects the events that were fired after the agent started, and whose filters match the host on arrival."""
+    """Selects the events fired since the agent started whose filters match this host when the event arrives."""
 
     def __init__(
         self, host: str, registry: Callable[[], Registry], began: Callable[[], int]
@@ -23,7 +23,10 @@ class Events:
         self._registry = registry
         self._began = began
         self._last: dict[str, int] = {}
-        """The revision of the last event seen, by the `name` of the watch. A replacement watch continues there."""
+        """The revision of the last event that each watch has seen, by the watch's `name`.
+
+        If a reload replaces a watch, the new watch continues after that revision.
+        """
 
     def of_watch(self, name: str) -> Callable[[Listed], Listed]:
         """Returns a function that takes each result of a watch, and returns the events for its handler."""

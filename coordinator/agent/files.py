@@ -18,7 +18,7 @@ SUFFIXES = (".json", ".hcl")
 LISTS = ("service", "services", "check", "checks", "watches")
 """The settings whose repeated blocks form a list. Repeated blocks of any other setting are merged."""
 INNER_LISTS = (*LISTS, "ports")
-"""Replaces `LISTS` inside an item of such a list. A service's `ports` are a list, but the agent's `ports` are not."""
+"""Like `LISTS`, but inside a service, check or watch. A service's `ports` are a list, unlike the agent's `ports`."""
 
 
 class Source(NamedTuple):
@@ -31,7 +31,8 @@ class Source(NamedTuple):
     def error(self, reason: str, *words: str) -> ConfigError:
         """Returns an error with a line number.
 
-        The line is found by searching the text for each of `words` in turn, starting at the line of the previous match.
+        The text is searched for each of `words` in turn, starting at the line of the previous match. The error names
+        the line of the last match.
         """
         position = -1
         for word in filter(None, words):

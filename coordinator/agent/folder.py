@@ -16,7 +16,7 @@ from coordinator.gateways.consul.durations import Duration
 from coordinator_common.files import private
 
 SAVE_PERIOD_S = 20.0
-"""The results are saved this often, so the age of their file shows when the agent last ran."""
+"""The longest time between two saves of the check results. The file's age therefore shows when the agent last ran."""
 
 
 class SavedResult(msgspec.Struct, frozen=True):
@@ -73,7 +73,7 @@ class Folder:
         private.replace(self._registry, msgspec.json.encode(registry, enc_hook=int))
 
     def tokens(self) -> dict[str, str]:
-        """Returns the tokens that were set through the API, by their kinds. Raises ConfigError."""
+        """Returns the token of each kind that was set through the API. Raises ConfigError."""
         try:
             return msgspec.json.decode(self._tokens.read_bytes(), type=dict[str, str])
         except FileNotFoundError:

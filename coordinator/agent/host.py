@@ -128,8 +128,8 @@ class AgentHost:
         """Writes a changed service, or the host, to the catalog.
 
         The caller's rights must suffice for a change, even if the service's or the agent's token is no longer valid. So
-        a refused write of a service is retried with the token `caller`, or through `Sync.report` if only maintenance
-        has changed.
+        a refused write of a service is retried with the token `caller`. If only the maintenance mode has changed, it is
+        retried through `Sync.report` instead.
         """
         entry, old = self._entry_in(new, id), self.registry
         try:
@@ -225,7 +225,8 @@ class AgentHost:
 
     def _remove(self, id: str, is_called_off: Callable[[], bool]) -> None:
         def edit(registry: Registry) -> None:
-            # While this change waited for the lock, the service may have recovered, or a new run may have taken its id.
+            # While this change waited for the lock, the service may have recovered, or a restarted program may have
+            # registered the same id.
             if not is_called_off():
                 registry.remove_service(id)
                 self.sync.failed.add(id)

@@ -36,7 +36,10 @@ RETRY_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 SERVED_S = 2.5
-"""If a node holds a blocking query for longer than this before refusing it, the node was healthy at the start."""
+"""If a node holds a blocking query longer than this and then replies with an error, a new retry period starts.
+
+Such a node was up to date when the query began, so the error belongs to a new outage.
+"""
 CONNECT_S = 2.0
 FIND_S = 1.0
 """How long a node may take to report the id of its cluster."""
@@ -200,8 +203,6 @@ class Nodes:
 
         Every node is tried at least once, and retries continue until `retry_s` has passed. If a stale node refuses the
         token, its refusal is returned unless an up-to-date node answers.
-
-        The refusal of a stale node stands unless a current node answers.
         """
         attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
@@ -319,7 +320,8 @@ class Nodes:
         if failed.answered:
             self._reachable.add(self._urls[number])
             return True
-        # A request that another request's failover has interrupted counts as failed for the same reason.
+        # Another request has already failed over, which interrupts this request. Reuse that request's finding that the
+        # node still replies.
         if number != self._current and self._left_answered:
             return True
         self._reachable.discard(self._urls[number])

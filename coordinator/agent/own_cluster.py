@@ -54,7 +54,8 @@ class OwnCluster:
     async def check(self, url: str) -> bool:
         """Returns False if a node belongs to another cluster.
 
-        After True, the caller must test `is_checked` again, because this call may only have waited for another check.
+        If the result is True, the caller must test `is_checked` again, because this call may only have waited for
+        another check.
         """
         busy = self._lock.locked()
         async with self._lock:

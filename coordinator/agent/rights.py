@@ -16,7 +16,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import CONTROL, NONE, READ, RIGHTS, WRITE
 
 AGE_S_MAX = 30.0
-"""How long a token's rights are cached, like Consul's `acl.token_ttl`. An outage extends this until it ends."""
+"""How long a token's rights are cached, like Consul's `acl.token_ttl`. They don't expire during an outage."""
 ANSWERS_MAX = 4_096
 _UNKNOWN = "the rights of this token are not known"
 
@@ -132,7 +132,10 @@ class Rights:
             raise ConsulError(403, "Permission denied")
 
     async def readable(self, token: str, ids: set[str]) -> set[str]:
-        """Returns the `ids` that the caller may see. Raises if unknown rights would leave the result empty."""
+        """Returns the `ids` that the caller may see.
+
+        Raises Unavailable instead of returning an empty set if the caller's rights for some of them are unknown.
+        """
         found = await self._by_id(token, [HOST, *self._host.registry.services])
         levels = {id: level for id, level in found.items() if id in ids}
         visible = {id for id, level in levels.items() if level is not None and level >= READ}

@@ -227,7 +227,7 @@ def _application(
 
 
 async def _greet(request: web.Request) -> web.Response:
-    """Health checks ask for this page to see whether an agent runs."""
+    """Serves the root page, which health checks request to see whether an agent is running."""
     return web.Response(text="Coordinator agent")
 
 

@@ -262,8 +262,8 @@ class Sync:
                     return
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
-                    # A new token changes an entry, which ends its pause early. A removal has no entry, so it is retried
-                    # without the pause.
+                    # A refused entry is retried after a pause, or as soon as it changes, for example because it gets a
+                    # new token. A removal has no entry that could change, so it is retried without the pause.
                     lasting = error.code < 500 and entry is not None
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:

@@ -51,7 +51,7 @@ class _Use:
 
 
 class Admission:
-    """Decides which peers are admitted, based on the certificate files as they were at one load.
+    """Decides which peers are admitted. Each reload of the certificate files creates a new instance.
 
     A *refusal* is the reason, for the log, why a peer is not admitted. An empty string means that it is admitted.
     """
@@ -68,7 +68,7 @@ class Admission:
         )
 
     def _uses_under(self, new: Authorities) -> dict[Certificate, _Use]:
-        """Returns the usage records of the CAs that a new CA file still trusts, except for CAs that it reissues."""
+        """Returns the usage records of the CAs that a new CA file still trusts, except for CAs reissued in it."""
         if new.certificates == self._authorities.certificates:
             return self._uses
         uses = self._uses.copy()
@@ -137,7 +137,7 @@ class Admission:
         return ""
 
     def _extended_by_peer(self, chain: Chain, sent: Chain) -> list[Certificate]:
-        """Returns a chain followed by the authorities above its anchor, from the file or from what the peer sent."""
+        """Extends a chain with the CAs above its trust anchor, taken from the CA file or from those the peer `sent`."""
         # Keeping only one of the peer's certificates per subject limits the number of signatures to verify.
         by_name = {each.subject: each for each in reversed(sent)}
         known = [*self._authorities.certificates, *by_name.values()]
@@ -165,7 +165,8 @@ class Admission:
             chain = authorities.chain_of_peer(shown)
             if chain[-1] not in authorities.certificates:
                 return UNKNOWN
-            # grpcio's TLS library checks neither the purposes of an anchor, nor that it is an authority.
+            # Check here that each issuer is a CA and allows client certificates, because grpcio's TLS library skips
+            # both checks for a trust anchor.
             if not all(each.is_authority or each.is_root for each in chain[1:]):
                 return "the issuer of its certificate is not an authority"
             if fault := fault_of(chain, ("client",)):

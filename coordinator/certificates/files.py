@@ -86,7 +86,7 @@ class Renewable(Generic[T]):
         return self._of_authorities.limited_by(self.admission.authorities_in_use())
 
     def renew(self, force: bool = False) -> bool:
-        """Reads the files again after a change or a failure, or with `force`; returns whether `current` is new.
+        """Reloads the files after a change or a failed reload, or if `force` is set. Returns whether `current` is new.
 
         `current` is kept if the files can't be used, for instance while only some of them have been replaced. New
         revocations apply even then, through a new `admission`. Any thread may call this method.
@@ -146,7 +146,8 @@ class Renewable(Generic[T]):
         if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
             return wrong
         old, new = self.contents.certificates, contents.certificates
-        # A different CA may drop the host, because a public CA can't issue a certificate for a private address.
+        # A certificate from a different CA is allowed to omit the host, because a public CA can't issue a certificate
+        # for a private address.
         same_issuer = old.own and new.own and old.own[0].issuer == new.own[0].issuer
         host = validity_of_chain(new.own, new.authorities, self._host).missing_host
         if same_issuer and host and not self._of_own.missing_host:

@@ -34,7 +34,7 @@ def ignored_content(contents: Contents) -> str:
 
 
 def wrong_intermediate(contents: Contents) -> str:
-    """Returns an error if other certificates follow the node's own, but its issuer is not among them."""
+    """Returns an error message if the certificate file has a chain that lacks the certificate's issuer, or else ""."""
     own, links = contents.certificates.own, contents.certificates.authorities.links
     if len(set(own)) < 2 or any(links(own[0], each) for each in own):
         return ""

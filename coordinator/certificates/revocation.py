@@ -46,7 +46,7 @@ class Revocations:
         return authority.subject in self._serials
 
     def joined(self, other: Revocations) -> Revocations:
-        """Returns the union of `self` and `other`, or `self` if `other` adds none."""
+        """Returns the union of `self` and `other`, or `self` if `other` adds no serial number."""
         more = {
             issuer: serials | known
             for issuer, serials in other._serials.items()

@@ -37,7 +37,7 @@ class Validity:
     missing_host: str = ""
     """A host that the certificate should name, but does not."""
     authorities: tuple[str, ...] = ()
-    """The labels of the CAs in a CA file or, for a node's certificate, of the CAs that signed it, oldest first."""
+    """The labels of CAs, oldest first: all CAs of a CA file, or the CAs that have signed a node's certificate chain."""
     id: str = ""
     """The `Certificate.id` of the first certificate of a chain."""
     revoked: bool = False
@@ -47,10 +47,10 @@ class Validity:
     intermediates: tuple[str, ...] = ()
     fault: str = ""
     reload_error: str = ""
-    """`ExamineResponse` in cluster.proto describes the fields from `revoked` on."""
+    """`ExamineResponse` in cluster.proto describes the fields from `revoked` to `reload_error`."""
 
     def limited_by(self, authorities: Iterable[Certificate]) -> Validity:
-        """Returns a copy that expires with the earliest-expiring of `authorities`, unless `self` expires sooner."""
+        """Returns a copy whose expiry is the earliest among `self` and the CAs in `authorities`."""
         dates = [(*_times(each), each.name[:64] or "authority") for each in authorities]
         dates.append((self.expires_s, self.warn_s, self.expiring_authority))
         expires_s, warn_s, name = min(dates)

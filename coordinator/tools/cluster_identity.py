@@ -15,7 +15,11 @@ class Identity(NamedTuple):
     peers: frozenset[str] = frozenset()
     """The addresses of the servers in Raft."""
     instances: frozenset[str] = frozenset()
-    """The registered instances. A cluster's servers all list them, but a program may register with several clusters."""
+    """The registered instances.
+
+    All servers of a cluster list the same instances. But a shared instance does not prove that two servers are in one
+    cluster, because a program may register with several clusters.
+    """
 
     def is_same(self, other: Identity) -> bool:
         """Returns whether both servers are known to belong to the same cluster."""
@@ -38,7 +42,7 @@ def consul_identity(cluster_id: str, peers: object) -> Identity:
 
 
 def mismatched_pair(identities: Mapping[str, Identity]) -> tuple[str, str] | None:
-    """Returns two of these endpoints that belong to different clusters."""
+    """Returns two endpoints that belong to different clusters, or None if there is no such pair."""
     pairs = combinations(identities, 2)
     return next(((a, b) for a, b in pairs if identities[a].is_another(identities[b])), None)
 

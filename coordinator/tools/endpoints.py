@@ -22,7 +22,7 @@ CALL_S = 10.0
 
 
 class Endpoints:
-    """The nodes of one cluster that answer. Only a certificate is used to log in. All methods raise ConfigError."""
+    """A client for a cluster's reachable nodes. It authenticates only by certificate. Its methods raise ConfigError."""
 
     def __init__(self, context: str, advice: str) -> None:
         """`context` is a `coordctl` context. `advice` is appended to the error if no node answers a request."""

@@ -3,4 +3,7 @@
 IMPORTED = "imported-from"
 """The metadata name that marks the catalog nodes which `import-consul` writes."""
 BRIDGED = "bridged-from"
-"""The metadata name that marks a bridge's copy. Its value lists the registries it came through, separated by commas."""
+"""The metadata name that marks a bridge's copy of an instance.
+
+Its value lists the registries that the instance came through, separated by commas, with the original's registry first.
+"""

@@ -34,7 +34,7 @@ from coordinator.tools.marks import IMPORTED
 SERVERS = "consul"
 """The service of Consul's servers, which always has instances."""
 REREAD_S = 30.0
-"""The maximum time between reads of a service. No index changes when a node's address does, so it must be polled."""
+"""The maximum time between reads of a service. Polling is needed because a node's new address changes no index."""
 STATUSES = ("passing", "warning", "critical")
 
 NO_PORTS = 'unknown field "Ports"'

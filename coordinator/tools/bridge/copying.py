@@ -43,7 +43,10 @@ PASS_S = 1.0
 HOLD_S = 90.0
 """How long copies are kept if their source has probably lost its data. This is three Eureka renewal intervals."""
 MASS_MIN = 10
-"""A registry is assumed to have lost its data if over half of its instances, and at least this many, vanish at once."""
+"""The minimum number of instances that must vanish at once before a registry is assumed to have lost its data.
+
+They must also be more than half of its instances.
+"""
 
 
 class Side:
@@ -113,7 +116,7 @@ class _Copy:
     missed_at: float = math.inf
     """When the copy was found missing or expired. It is rewritten once a later read shows its original."""
     elsewhere: bool = False
-    """Whether the copy was just adopted, and may belong to a different Consul agent than this bridge writes to."""
+    """Whether the copy was just taken over from an earlier bridge, which may have used a different Consul agent."""
     refusal: str = ""
     repaired: bool = False
     """Whether the user has been told that the copy was rewritten because it had been altered."""
@@ -140,7 +143,7 @@ class Direction:
         """An error message for each original that is too malformed to copy, by the original's name."""
 
     def listed(self) -> dict[str, Instance]:
-        """Returns the copies that the target lists, whichever bridge has written them, by their ids."""
+        """Returns the target's copies of the source's instances by id, including copies written by other bridges."""
         found = self._target.instances or ()
         return {i.id: i for i in found if i.is_copy_from(self._source.name)}
 

@@ -71,7 +71,10 @@ class Eureka(Registry):
         return found
 
     def accepted(self, metadata: Mapping[str, str]) -> Mapping[str, str]:
-        """Drops metadata that is invalid in XML. A real Eureka would accept it, and then serve broken XML."""
+        """Drops metadata that is invalid in XML.
+
+        A real Eureka would accept it, and then send broken replies to the clients that ask for XML.
+        """
         return {
             name: value
             for name, value in metadata.items()

@@ -61,7 +61,7 @@ class Servers:
         self._tls = tls
         self._current = 0
         self._unchecked: dict[str, Callable[[], Awaitable[Identity]]] = {}
-        """For each server whose cluster is still unknown, by URL, a function that requests the server's identity."""
+        """Maps the URL of each server whose cluster is still unknown to a function that requests its identity."""
         self.identity = Identity()
         """The identity of the servers' cluster, as far as it is known."""
 

@@ -177,12 +177,12 @@ def service_command(
     _issue(folder, "service", name, (name, *hosts), days, force)
 
 
-@certs.command("show", short_help="Shows whom certificates name, and when they expire.")
+@certs.command("show", short_help="Shows the names and expiry dates of certificates.")
 @click.argument(
     "paths", metavar="DIR|FILE...", nargs=-1, required=True, type=click.Path(path_type=Path)
 )
 def show_command(paths: tuple[Path, ...]) -> None:
-    """Describes certificates: whom they name, and until when they are valid.
+    """Shows the kind, name, hosts and expiry date of certificates.
 
     For a folder, the command shows each certificate that has its key file next to it, including in direct subfolders.
     """
@@ -302,7 +302,7 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
 )
 @_validity(CERTIFICATE_DAYS)
 def replace_command(folder: Path, step: str, context: str, force: bool, days: int) -> None:
-    """Replaces the authority of a running cluster in three steps; install the nodes' folders after each.
+    """Replaces the CA of a running cluster in three steps. After each step, install the changed files on all nodes.
 
     DIR is a folder of certificates, or a folder created by `coordinator init`. `trust` adds a new CA to each ca.pem in
     DIR, `switch` reissues all certificates with the new CA, and `finish` removes the old CA. A step is refused until

@@ -151,7 +151,7 @@ class Replacement:
             )
 
     def _await_members(self, ready: Callable[[Vitals], bool]) -> str:
-        """Returns the members that are not ready in time."""
+        """Waits up to `RELOAD_S` for all members to be `ready`, and returns the names of any that are not."""
         deadline = time.monotonic() + RELOAD_S
         while True:
             late = [name for name, vitals in self._members().items() if not ready(vitals)]

@@ -289,7 +289,10 @@ def run(opener: Opener, system: str, given: dict[str, Any], *, importing: bool) 
 
 
 def login(user: str | None, variable: str) -> tuple[str, str] | None:
-    """Returns a user with its password, which follows a colon or is in an environment variable."""
+    """Returns the name and password in `NAME[:PASSWORD]`, or None if there is no name.
+
+    Without a colon, the password is read from the environment variable `variable`.
+    """
     name, colon, password = (user or "").partition(":")
     return (name, password if colon else os.environ.get(variable, "")) if name else None
 

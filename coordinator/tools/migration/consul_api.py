@@ -19,7 +19,7 @@ from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
 CALL_S = 60.0
 IDENTIFY_S = 5.0
 SERVERS = "consul"
-"""The service that every catalog has."""
+"""The service under which Consul lists its own servers. Every catalog has it."""
 _BUSY = ("leader", "try again", "rpc error", "too many", "rate limit")
 
 

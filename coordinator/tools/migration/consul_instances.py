@@ -136,7 +136,10 @@ class Instances:
         self._known: set[Place] = set()
         """The instances that this run has seen in the source."""
         self._bridged: set[tuple[object, ...]] = set()
-        """The endpoints of a bridge's copies in the target. The bridge would remove imported duplicates."""
+        """The endpoints that a bridge has copied to the target.
+
+        They are not imported, because the bridge would remove the imported duplicates.
+        """
         self._unread: dict[str, str] = {}
         """The reason why each unreadable service can't be read, by service name."""
 
@@ -195,8 +198,9 @@ class Instances:
         old = None if copy is None else _registration(copy, original=False)
         action = action_for(exists=old is not None, equal=old == body)
         step = Step("instance", _label(place, entry), action)
-        # Constant hashes detect only that someone removed the copy. Edits can't be detected, because writing another
-        # instance on the same node also changes the copy's content.
+        # Use 0 instead of real content hashes, so that only the removal of a copy by another client is detected. Real
+        # hashes would report false edits, because writing another instance on the same node also changes the copy's
+        # content.
         step.hashes = 0, None if copy is None else 0
         if (entry["Service"].get("Connect") or {}).get("Native"):
             step.loss = "not as a member of the service mesh"

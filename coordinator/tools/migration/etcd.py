@@ -37,7 +37,7 @@ SIZE_BYTES_MAX = 1024 * 1024
 IDLE_S = 0.1
 REVISIONS_AHEAD_MAX = 1000
 OWN_KEYS = b"/system/"
-"""The prefix of Coordinator's internal keys. An import deletes them only if --prefix begins with this prefix."""
+"""The prefix of Coordinator's internal keys. An import deletes them only if --prefix begins with `/system/`."""
 FOREIGN_SERVICES_MAX = 10
 """The maximum number of services for which `_collisions` yields a separate note."""
 NOT_COMPARED = ("create_revision", "mod_revision", "version")
@@ -62,8 +62,8 @@ def _put(kv: Key, old: Key | None) -> Step:
     step = Step("key", _label(kv.key), action_for(exists=old is not None, equal=equal))
     if not kv.lease:
         step.hashes = hash(kv.value), None if old is None else hash(old.value)
-    # A key with a lease is written even if it is equal. An earlier run has copied its lease, and that copy may expire,
-    # deleting the key, before this run takes the lease over.
+    # A key with a lease is written even if the target already has an identical copy. An earlier run has copied its
+    # lease, and that copy may expire, deleting the key, before this run takes the lease over.
     if not equal or kv.lease:
         put = kv_pb2.PutRequest(key=kv.key, value=kv.value, lease=kv.lease)
         step.content = kv_pb2.RequestOp(request_put=put)

@@ -236,7 +236,7 @@ class Store:
         return bool(self._call("KV/Txn", kv_pb2.TxnRequest(compare=absent, success=ops)).succeeded)
 
     def try_out(self, ops: Sequence[kv_pb2.RequestOp]) -> None:
-        """Has the store check sizes and permissions of `ops`, in a transaction branch that never runs."""
+        """Checks `ops` against the store's size limits and permissions, in a transaction branch that never runs."""
         self._call("KV/Txn", kv_pb2.TxnRequest(failure=ops))
 
     # --- leases ---------------------------------------------------------------------------------------

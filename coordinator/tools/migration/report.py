@@ -27,7 +27,7 @@ class Report:
         click.echo(visible(line), err=True)
 
     def warn(self, line: str) -> None:
-        """Prints a warning only once, because every round of following changes finds the same problems."""
+        """Prints each warning only once, because the same problems are found again whenever changes are copied."""
         if line not in self._warned:
             self._warned.add(line)
             self.status(line)

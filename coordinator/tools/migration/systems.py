@@ -50,7 +50,7 @@ class Step:
     size_bytes: int = 0
     """The number of bytes that this step adds to the target's keys and values."""
     refusal: Refused | None = None
-    """Set if it is known beforehand that the item can't be copied."""
+    """The reason why the item can't be copied, or None. It is set during planning, or when the write is refused."""
     loss: str = ""
     """A description of the data that the copy will lack; empty if the copy is complete."""
     expected: bool = False
@@ -90,7 +90,7 @@ class Survey:
     notes: list[str] = field(default_factory=list)
     """Remarks about the data, which are printed in the final report."""
     lacking: dict[str, str] = field(default_factory=dict)
-    """A message for each kind of item for which the user's selection matches nothing in the source."""
+    """Maps a kind of item to a warning, if the source has no such item under the requested prefix."""
 
 
 class View(NamedTuple):
@@ -135,7 +135,7 @@ class Systems(Protocol):
     """The revision at which the source was last read, or 0 if its protocol has no revisions."""
 
     def survey(self, advance: Callable[[int], None]) -> Survey:
-        """Reads both sides completely, without writing. Calls `advance` with each number of newly read items."""
+        """Reads both sides completely, without writing. Reports progress by passing item counts to `advance`."""
         ...
 
     def changes(self) -> Survey:

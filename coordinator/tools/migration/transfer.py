@@ -28,9 +28,9 @@ from coordinator.tools.migration.systems import (
 ATTEMPTS_MAX = 10
 RETRY_S = 2.0
 DELETIONS_MAX = 100
-"""Deleting more items than this unexpectedly always needs a confirmation."""
+"""More unexpected deletions than this always need a confirmation; see `Step.expected`."""
 DELETIONS_FEW = 10
-"""Deleting more items than this unexpectedly needs a confirmation if they are the majority of the target's items."""
+"""More unexpected deletions than this need a confirmation if they would remove most of the target's items."""
 DIFFERENCES_MAX = 50
 """The maximum number of differences that are printed. Further differences are only counted."""
 SPARED_MAX = 5
@@ -111,7 +111,7 @@ class Transfer:
         The warning is dropped once an item of that kind is copied or deleted.
         """
         self._own: set[str] = set()
-        """Without `overwrite`, the names of the items that this run may change and delete in the target."""
+        """The names of the target's items that this run may change and delete even without `overwrite`."""
         self._unconfirmed: set[str] = set()
         """The items in `_own` whose first write is unconfirmed. Another client may have created them instead."""
         self._copied: dict[str, int] = {}

@@ -57,7 +57,7 @@ def _hash(znode: Znode) -> int:
 
 
 def _counting_on(wanted: Znode, found: Znode) -> Znode:
-    """Returns `wanted` with the higher of both sequence numbers, so that none is given out twice."""
+    """Returns `wanted` with the higher of the two znodes' sequence numbers, so that no number is assigned twice."""
     stat = max(wanted.stat, found.stat, key=created_below)
     counts = {"cversion": stat.cversion, "numChildren": stat.numChildren}
     return wanted._replace(stat=wanted.stat._replace(**counts))
@@ -133,7 +133,8 @@ class Trees:
             self._changed.put(_moved(event.path, self._source_root, self._root))
 
     def _kind(self, path: str) -> str:
-        # The root has its own kind because it always exists: it must not hide an empty source from `mass_deletion`.
+        # The root always exists, so it gets its own kind. If it counted as a znode, `mass_deletion` would never see a
+        # source as empty.
         return "root" if path == self._root and "/" in (path, self._source_root) else "znode"
 
     def _in_source(self, paths: Iterable[str]) -> list[str]:
@@ -273,7 +274,8 @@ class Trees:
                 self._acl_versions.pop(path, None)
                 if not isinstance(found, Znode):
                     continue
-                # The original of an ephemeral copy may have ended while the connection was lost.
+                # Deleting one of this run's ephemeral copies is always expected, because the original may have expired
+                # unnoticed while the connection was lost.
                 step.expected |= found.stat.ephemeralOwner == self._target.session
             if step.refusal is not None and found is None:
                 absent.add(path)
@@ -301,7 +303,7 @@ class Trees:
         if writes and writes[0].content[0] == self._root:
             self._target.result(self._target.client.ensure_path_async(parent_of(self._root)))
         yield from zip(writes, self._writer.write([step.content for step in writes]), strict=True)
-        # Children come before their parents.
+        # Delete in reverse order, so that children are deleted before their parents.
         deletions = [step for step in reversed(steps) if step.action is Action.DELETE]
         for at in range(0, len(deletions), TOGETHER):
             batch = deletions[at : at + TOGETHER]

@@ -118,7 +118,10 @@ def _extra_members(settings: Settings, last: MemberSet) -> str:
 
 
 def has_moved(settings: Settings, address: str) -> bool:
-    """Returns whether the node listens at `address`, which its peers know, while `cluster` has another address."""
+    """Returns whether the node has moved to `address`: it listens there, but the setting `cluster` has another address.
+
+    `address` is the address at which the node's peers know it.
+    """
     return settings.peer_address == address != settings.address_for_peers
 
 

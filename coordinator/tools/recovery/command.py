@@ -110,7 +110,8 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         # `join` and `cluster` exclude each other, and this node does not join.
         flags |= {"join": "", "rejoin": False}
     settings = load(flags, file=file, sections=SECTIONS)
-    # At most one node of a cluster has the default name, so this can't create several single-node clusters.
+    # A node with the default name and no settings file may be restored as a cluster of its own. This can't create
+    # several single-node clusters, because at most one node of a cluster has the default name.
     alone = (
         file is None and settings.name == Settings.name and not (settings.cluster or settings.join)
     )
@@ -126,7 +127,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
 
 
 def warn_of_newer_data(snapshot: Path, settings: Settings) -> None:
-    """Warns of newer writes that the snapshot lacks. This is no error, because a restore is meant to go back."""
+    """Warns of newer writes that the snapshot lacks. This is no error: a restore may be meant to undo them."""
     backup_dir = settings.of(BackupSettings).backup_dir
     _warn(newer_data(snapshot, Path(settings.data_dir), backup_dir))
 

@@ -104,7 +104,7 @@ class History:
         }
 
     def unseen(self) -> list[str]:
-        """Returns the names of the members of which no entry or snapshot was read."""
+        """Returns the names of the members whose folders are missing, or have no readable log entry or snapshot."""
         members = self.member_set
         seen = {id for id, folder in self.folders_by_member().items() if folder.position[1] > 1}
         # Fall back to the id, because the entry or snapshot with a member's name may be lost.

@@ -85,7 +85,7 @@ def _newer_writes(own: Remains, history: History) -> str:
         return ""
     kept = best_state(History([own])).machine.revision
     best = best_state(History([own, *newer]))
-    # Revisions are comparable only if no entries were lost.
+    # Don't warn if the newer copies add no revision. Revisions can only be compared if no entries were lost.
     if best.machine.revision <= kept and not best.losses:
         return ""
     # Suggest `own` only if it is a backup: a data folder will belong to the new cluster after the conversion.

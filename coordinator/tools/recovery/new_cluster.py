@@ -82,9 +82,9 @@ def restore(
 ) -> NewClusterMember:
     """Creates the data folder of member `name` of the new cluster `cluster` from a snapshot file.
 
-    Called for each member with the same file and arguments, except for folder and name, it gives all of them the same
-    state and cluster key. The cluster id, by which clients recognise a cluster, is chosen at random when the first
-    leader is elected. So clients can distinguish two clusters that were restored from the same file.
+    If all members are restored with the same arguments, apart from `data_dir` and `name`, they get the same state and
+    cluster key. The cluster id, by which clients recognise a cluster, is chosen at random when the first leader is
+    elected. So clients can distinguish two clusters that were restored from the same file.
 
     `disk` replaces the files of the folder, for tests. Raises ConfigError if the folder is not empty or in use, or a
     file can't be read or written; DamageError if the snapshot is damaged.
@@ -143,7 +143,7 @@ def restore_as(
 
 
 def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
-    """Raises ConfigError if the replaced folder has reached `LONG_REVISION_MIN`, but the restored member has not."""
+    """Raises ConfigError if the restore would lower the revision from `LONG_REVISION_MIN` or more to below that."""
     if member.revision < LONG_REVISION_MIN <= snapshot_revision_in(replaced_dir):
         raise ConfigError(
             "this node's revisions have more than 14 digits, and this snapshot is from before that, so fencing tokens "

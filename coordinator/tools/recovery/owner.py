@@ -10,7 +10,7 @@ from coordinator.consensus.folder import LOCK, MemberFolder, unusable
 
 
 class _OwnedDisk(LocalDisk):
-    """A disk that sets each file's owner before writing to it, so that no data file is ever owned by root."""
+    """A disk that sets each file's owner before writing to it, so that no file with content is ever owned by root."""
 
     def __init__(self, folder: Path, owner: tuple[int, int]) -> None:
         super().__init__(folder)

@@ -166,7 +166,7 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         member: folder
         for member, folder in _present(history, members).items()
         if folder.condition != "damaged"
-        # A folder with an outdated member set might count a different majority.
+        # Skip a folder with an outdated member set, because its node might count a different majority.
         and folder.member_set == members
         and all(
             each.met.get(member.id, folder.folder_id) == folder.folder_id

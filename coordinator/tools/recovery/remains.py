@@ -301,7 +301,10 @@ class Remains:
         return last
 
     def _replay(self, name: str, payload: bytes) -> None:
-        """Applies the records of one frame. Entries that a snapshot has replaced are kept, in case it is damaged."""
+        """Applies the records of one frame.
+
+        Entries that a snapshot has replaced are kept, in case the snapshot is damaged.
+        """
         cleared = False
         for kind, index, term, content in journal.read_records(name, 0, payload):
             if kind == journal.ENTRY:

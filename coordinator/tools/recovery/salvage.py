@@ -186,10 +186,13 @@ def _replay(
     stop_at_gap: bool = False,
     trusted: bool = False,
 ) -> None:
-    """Applies the following entries to `found`, up to `last`, committed or not. `trusted` skips permission checks."""
+    """Applies the log entries after `found.index` and up to `last` to `found`, whether or not they were committed.
+
+    If `trusted` is set, permissions are not checked.
+    """
     machine, entries = found.machine, history.entries
-    # Suspend authentication, because the users who made these writes may have been lost. Their permissions were checked
-    # when they wrote.
+    # Suspend authentication, because the accounts of the users who made these writes may have been lost. Their
+    # permissions were checked when they wrote.
     suspended = trusted and machine.accounts.enabled
     machine.accounts.enabled &= not suspended
     for index in sorted(index for index in entries if found.index < index <= last):

@@ -135,7 +135,10 @@ def _vouches(new: x509.Certificate, old: x509.Certificate) -> bool:
 
 
 def with_revocations(trusted: bytes, earlier: Iterable[str | Path]) -> bytes:
-    """Returns the CA file `trusted`, plus each CRL of its CAs in the `earlier` files that revokes more than it does."""
+    """Returns the content `trusted` of a CA file, with CRLs from the `earlier` files appended.
+
+    A CRL is appended if a CA in `trusted` has signed it, and it revokes a certificate that `trusted` does not revoke.
+    """
     for file in earlier:
         for found in _missing_lists(_read(file), trusted):
             trusted += b"\n" * (not trusted.endswith(b"\n")) + found
@@ -169,7 +172,7 @@ def check_revoked_in_files(settings: Settings) -> None:
 
 
 def _missing_lists(old: bytes, new: bytes) -> list[bytes]:
-    """Returns the lists in `old` that revoke a certificate which `new` would accept."""
+    """Returns the CRLs in the CA file `old` that revoke a certificate which `new` would accept."""
     authorities, known = _certificates(new), _lists(new).values()
     revoked = {(each.issuer, entry.serial_number) for each in known for entry in each}
     return [

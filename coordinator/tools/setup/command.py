@@ -23,8 +23,8 @@ from coordinator.tools.setup.systemd import Service, read_archive, read_folder
 ALLOW_OUTAGE = click.option(
     "--allow-outage",
     is_flag=True,
-    help="Continue even if stopping this node costs the cluster its majority, or the node may be unable to reconnect "
-    "to the cluster.",
+    help="Continue even if the cluster loses its majority while this node is stopped, or if the node may be unable "
+    "to reconnect to the cluster.",
 )
 SETUP_DIR = click.option(
     "--dir",

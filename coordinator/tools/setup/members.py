@@ -24,7 +24,7 @@ from coordinator_common.tls import Tls, secured
 
 ASK_S = 5.0
 ATTEMPTS = 6
-"""How often the majority is checked. A member that has just restarted needs a moment to connect to its peers."""
+"""How many times the majority is checked, as a member that has just restarted needs time to connect to its peers."""
 PAUSE_S = 0.5
 START_S = 600.0
 """How long a node may take to start. This matches TimeoutStartSec in the unit."""
@@ -90,12 +90,13 @@ class Members:
                 )
 
     def check_restored_alike(self, present_id: int | None, new_id: int) -> None:
-        """Raises ConfigError if other nodes were restored from another snapshot or settings, and await this node.
+        """Raises ConfigError if other nodes are waiting for this node, but were restored with other inputs.
 
         `present_id` and `new_id` are this member's ids before and after the restore. A restore derives member ids from
         its snapshot and settings, so different ids reveal a mismatch.
         """
-        # If this node is itself still waiting for its cluster to form, the user is correcting an earlier restore.
+        # Skip the check if this node is itself still waiting for its cluster to form. The user is then correcting an
+        # earlier restore.
         if (status := self.status()) is not None and not status.header.cluster_id:
             return
         found = [own for members in self._others() if (own := self._own_in(members))]

@@ -172,7 +172,7 @@ class Service:
     def _choose(
         self, files: Mapping[str, bytes], before: Settings | None, *, force: bool
     ) -> tuple[dict[Path, bytes], list[Path]]:
-        """Returns the content that each file will have, and the files that stay although they differ."""
+        """Returns the content that each file will have, and the installed files that are kept although they differ."""
         trusted, unit = self.settings_dir / TRUSTED, self.units_dir / UNIT
         if not force and trusted.exists():
             keys = {file.name for file in self.settings_dir.glob("node-*.key")}
