@@ -52,6 +52,6 @@ def run_cluster(
 
 def show_logs(cluster: Cluster) -> None:
     """Prints the end of each node's log, which pytest shows if the test fails."""
-    for i, node in enumerate(cluster.nodes, 1):
+    for node in cluster.nodes:
         print(f"--- log of {node.name}")
-        print("\n".join(cluster.log(i).splitlines()[-LOG_LINES_SHOWN:]))
+        print("\n".join(cluster.log(node.number).splitlines()[-LOG_LINES_SHOWN:]))

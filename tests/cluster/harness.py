@@ -109,17 +109,17 @@ class Cluster:
     def is_running(self, i: int) -> bool:
         with self._lock:
             self._cluster.refresh()
-            return self.nodes[i - 1].pid is not None
+            return self._cluster.folder.node(i).pid is not None
 
     def recover(self) -> None:
         """Resumes paused nodes, starts those that have ended, and waits for a leader."""
         with self._lock:
             self._cluster.refresh()
-            for i, node in enumerate(self._cluster.nodes, 1):
+            for node in self.nodes:
                 if node.pid is None:
-                    self._cluster.restart(i)
+                    self._cluster.restart(node.number)
                 else:
-                    self._cluster.resume(i)
+                    self._cluster.resume(node.number)
         self.wait_ready()
 
     @property
@@ -133,7 +133,7 @@ class Cluster:
 
     def log(self, i: int) -> str:
         """Returns the whole log of node `i`."""
-        path = self.nodes[i - 1].log
+        path = self._cluster.folder.node(i).log
         return path.read_text(errors="replace") if path.exists() else ""
 
     def wait_ready(self) -> int:
@@ -182,7 +182,7 @@ class Cluster:
     def status(self, i: int, digest: bool = False) -> cluster_pb2.StatusResponse | None:
         """Returns the status of node `i`, or None if it does not reply."""
         timeout_s = 5.0 if digest else 0.5
-        return self._probe.status(self.nodes[i - 1].client, digest, timeout_s)
+        return self._probe.status(self._cluster.folder.node(i).client, digest, timeout_s)
 
     def statuses(self, digest: bool = False) -> dict[int, cluster_pb2.StatusResponse]:
         """Returns the status of every node that replies, by number."""
@@ -215,7 +215,7 @@ class Cluster:
     def _present(self) -> list[int]:
         with self._lock:
             self._cluster.refresh()
-            return [i for i, node in enumerate(self.nodes, 1) if node.pid is not None]
+            return [node.number for node in self.nodes if node.pid is not None]
 
     def _number(self, name: str) -> int:
-        return [node.name for node in self.nodes].index(name) + 1
+        return {node.name: node.number for node in self.nodes}[name]

@@ -73,12 +73,12 @@ async def add_and_join(cluster: Cluster, client: aio.Client) -> int:
     assert (node.name, node.peer) == (planned.name, planned.peer)
     promoted = await client.promote_member(node.name, wait=True, timeout_s=20)
     assert promoted.voter and promoted.id == added.id
-    return len(cluster.nodes)
+    return node.number
 
 
 async def remove_and_wait(cluster: Cluster, client: aio.Client, number: int) -> None:
     """Removes a member, checks that its node stops with the right message, and ignores it from now on."""
-    await client.remove_member(cluster.nodes[number - 1].name)
+    await client.remove_member(f"n{number}")
     await asyncio.to_thread(
         wait_until, lambda: not cluster.is_running(number), 20.0, lambda: "it does not stop"
     )
@@ -272,7 +272,7 @@ async def test_membership_changes_survive_a_restart_of_all_nodes(cluster: Cluste
             await client.put("/after", "")
             members = await client.members(linearizable=True)
             assert {(m.id, m.name, m.peer_address, m.voter) for m in members} == before
-    assert "the settings cluster and join are ignored" in cluster.log(3)
+    assert "the settings cluster and join are ignored" in cluster.log(number)
 
 
 @pytest.mark.full

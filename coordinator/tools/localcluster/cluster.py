@@ -159,6 +159,10 @@ class LocalCluster:
             node = self._refreshed(number)
             if node.pid is not None:
                 raise ClusterError(f"{node.name} is running", EXIT_USAGE)
+            if len(self.nodes) == 1:
+                raise ClusterError(
+                    f"{node.name} is the only node: delete {self.folder.path} instead", EXIT_USAGE
+                )
         self._drop(node)
 
     def move(self, number: int, peer: str) -> None:

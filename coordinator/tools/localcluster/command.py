@@ -51,7 +51,7 @@ class ErrorExits(click.Group):
 
 
 def _number(ctx: click.Context, param: click.Parameter, node: str | None) -> int | None:
-    """Parses the number of a node: both `2` and `n2` mean the second node."""
+    """Parses the number of a node: both `2` and `n2` mean the node n2."""
     try:
         return None if node is None else int(node.removeprefix("n"))
     except ValueError:
@@ -78,7 +78,7 @@ of_node = click.argument("node", callback=_number, metavar="N")
 def cluster() -> None:
     """Runs a cluster of several nodes on this machine.
 
-    N is the number of a node, counted from 1: both 2 and n2 mean the second node.
+    N is the name of a node, or the number in that name: both 2 and n2 mean the node n2.
     """
 
 
@@ -134,8 +134,9 @@ def start_command(
             if detach:
                 print_lines(f"Stop them with: {called} stop{folder}")
                 return
+            first = cluster.nodes[0]
             print_lines(
-                f"Warnings and errors appear here. The whole log of n1: {called} logs 1{folder}"
+                f"Warnings and errors appear here. The whole log of {first.name}: {called} logs {first.number}{folder}"
             )
             print_lines("Ctrl-C stops them.\n")
             _wait_until_stopped(cluster, show_logs)

@@ -82,6 +82,11 @@ class Node:
         return {"name": self.name, "pid": self.pid, **self.addresses, "data_dir": self.data_dir}
 
     @property
+    def number(self) -> int:
+        """The number in the node's name: 2 for n2."""
+        return int(self.name.removeprefix("n"))
+
+    @property
     def log(self) -> Path:
         return Path(self.data_dir) / "log"
 
@@ -144,7 +149,7 @@ def plan_node(folder: Path, number: int, port: int) -> Node:
 
 def plan_next_node(folder: Path, nodes: Sequence[Node]) -> Node:
     """Returns a further node for an existing cluster; raises ClusterError if there are no ports left."""
-    number = 1 + max(int(node.name.removeprefix("n")) for node in nodes)
+    number = 1 + max(node.number for node in nodes)
     port = max(port_of(node.client) for node in nodes) + PORTS_PER_NODE
     if port + PORTS_USED - 1 > 65535:
         raise ClusterError("there are no ports left above those of the other nodes")
@@ -189,15 +194,16 @@ class Folder:
         return (self.path / "cluster.json").exists()
 
     def node(self, number: int) -> Node:
-        """Returns node `number`, counted from 1."""
+        """Returns the node with this number in its name. After `forget`, that need not be its position in `nodes`."""
         if not self.exists:
             raise ClusterError(f"there is no cluster in {self.path}: start one first")
-        if not 1 <= number <= len(self.nodes):
-            raise ClusterError(
-                f"there is no node {number}: the cluster in {self.path} has {len(self.nodes)}",
-                EXIT_USAGE,
-            )
-        return self.nodes[number - 1]
+        for node in self.nodes:
+            if node.number == number:
+                return node
+        names = ", ".join(node.name for node in self.nodes)
+        raise ClusterError(
+            f"there is no node {number}: the cluster in {self.path} has {names}", EXIT_USAGE
+        )
 
     def read(self) -> None:
         """Reads both files. Without cluster.json, there are no nodes."""
