@@ -1,4 +1,4 @@
-/** Says above every view when what it shows may be outdated: why, since when, and what to do. */
+/** The banner above every view, which warns that the data may be outdated, and says why, since when and what to do. */
 
 import { h } from "./lib/dom.js";
 import { clock, duration } from "./lib/text.js";
@@ -80,7 +80,7 @@ function withoutMajority(connection) {
   );
 }
 
-/** Returns what brings a majority back. `lacking`: how many of the missing members it needs. */
+/** Returns advice on restoring a majority. `lacking` is the number of missing members that must return. */
 function remedy(missing, lacking, reachable) {
   if (reachable.length) {
     return [
@@ -101,7 +101,7 @@ function remedy(missing, lacking, reachable) {
 function age({ since, node }) {
   if (!since) return `You see what ${node} had on disk when it started, of unknown age.`;
   const seconds = (Date.now() - since.getTime()) / 1000;
-  // Screen readers would repeat the banner whenever this changes.
+  // Without `aria-live: off`, screen readers would repeat the banner whenever the age changes.
   const old = h("b", { "aria-live": "off" }, `${duration(seconds)} old`);
   return [`You see the state of ${clock(since)}, `, old, "."];
 }

@@ -12,7 +12,7 @@ const OUTDATED = ["OUTDATED", "REVISION_MISMATCH", "SOURCE_CHANGED", "COMPACTED"
  * @typedef {object} Preview
  * @property {string} title
  * @property {Child} [text] The first paragraph.
- * @property {Child} [details] What follows the first paragraph.
+ * @property {Child} [details] The content after the first paragraph.
  * @property {string} action The label of the button that confirms.
  * @property {boolean} [danger]
  * @property {boolean} [wide]
@@ -29,7 +29,7 @@ export const outdated = () => new Failure(412, { reason: "OUTDATED" });
 /** Returns a warning for a preview. */
 export const caution = (...text) => h("p", { class: "caution", role: "alert" }, text);
 
-/** Returns whether other input might avoid an error. That is not so if the login has ended or the node has failed. */
+/** Returns whether other input might avoid an error, which it can't after an ended login or a node failure. */
 const isCorrectable = (error) =>
   !(error instanceof Failure) ||
   (error.status >= 400 && error.status < 500 && error.status !== 401);
@@ -47,7 +47,7 @@ export async function confirmChange(name, load, failed = showFailure) {
   const typed = {};
   try {
     let preview = await load();
-    // A double click on a button loads the preview twice.
+    // A double click on a button calls this function twice; show only one dialog.
     if (document.querySelector("dialog[open]")) return false;
     let again = false;
     let mistake = "";

@@ -1,11 +1,10 @@
-/** Controls for changes, which are only offered if they can work. */
+/** Buttons that change data. They are hidden or disabled when the change could not succeed. */
 
 import { h } from "./lib/dom.js";
 import { hindrance } from "./server/connection.js";
 
 /**
- * Returns a button that changes something: none for a user who may not, and a disabled one while the cluster can't.
- *
+ * Returns a button that changes data, or null unless `allowed`. It is disabled while the node is stale or unreachable.
  * @param {boolean} allowed
  * @param {Record<string, any>} properties
  * @param {...import("./lib/dom.js").Child} children
@@ -17,5 +16,5 @@ export function changeButton(allowed, properties, ...children) {
   return h("button", { type: "button", "data-changes": true, ...properties, ...state }, children);
 }
 
-/** Returns what stands in place of the buttons that a user does not get. */
+/** Returns the badge that replaces the buttons for a user without write access. */
 export const readOnly = () => h("span", { class: "badge" }, "read only");

@@ -1,4 +1,4 @@
-/** Starts the page: finds out who the user is, and shows the view that the address names. */
+/** Starts the page: finds out who the user is, and shows the view that the URL names. */
 
 import { h, render } from "./lib/dom.js";
 import { revealed } from "./lib/secrets.js";
@@ -36,7 +36,7 @@ function show() {
     view?.close();
     render(main);
     main.className = route.view;
-    // The only view that scrolls as a whole, which needs the focus of the keyboard.
+    // The cluster view scrolls as a whole, so `main` must be focusable for scrolling with the keyboard.
     main.tabIndex = Wanted === VIEWS[0].View ? 0 : -1;
     main.scrollTop = 0;
     kind = Wanted;
@@ -46,7 +46,7 @@ function show() {
   view?.show(route);
 }
 
-/** Begins again for another user, or other rights. */
+/** Recreates the view after the user or the user's rights have changed. */
 function restart() {
   view?.close();
   view = kind = null;
@@ -62,12 +62,12 @@ async function start() {
       break;
     } catch (error) {
       const { message, status } = /** @type {import("./server/api.js").Failure} */ (error);
-      // The token was refused, so the next attempt does without.
+      // After a 401, the refused token has been discarded, so retry at once without showing an error.
       if (status !== 401) render(main, h("p", { class: "empty" }, message, " Trying again …"));
       await new Promise((resolve) => setTimeout(resolve, status === 401 ? 0 : RETRY_MS));
     }
   }
-  // No view is shown before it is known whether it is current.
+  // Show no view until it is known whether the node's data is up to date.
   await connection.start();
   let { state } = connection.value;
   connection.follow((now) => {

@@ -1,4 +1,4 @@
-/** The part of the address after `#`, which names a view and what it shows: `#/keys?key=/config/shop/colour`. */
+/** Routes are URL fragments that name a view and what it shows, such as `#/keys?key=/config/shop/colour`. */
 
 /** @typedef {{view: string, name: string, parameters: Record<string, string>}} Route `parameters` are still encoded */
 
@@ -16,8 +16,7 @@ export function currentRoute() {
 }
 
 /**
- * Returns the text that a part of an address stands for.
- *
+ * Decodes a percent-encoded part of a URL. Malformed input is returned unchanged.
  * @param {string | undefined} part
  */
 export function textOf(part) {
@@ -32,7 +31,7 @@ export function textOf(part) {
  * Returns a link to a view. Parameters without a value are left out.
  *
  * @param {string} path
- * @param {Record<string, string | null | undefined>} [parameters] already encoded
+ * @param {Record<string, string | null | undefined>} [parameters] The values must already be percent-encoded.
  */
 export function linkTo(path, parameters = {}) {
   const query = Object.entries(parameters)
@@ -43,8 +42,7 @@ export function linkTo(path, parameters = {}) {
 }
 
 /**
- * Shows another view. `replace`: without a step in the browser's history.
- *
+ * Navigates to a link. With `replace`, no entry is added to the browser's history.
  * @param {string} link
  */
 export function go(link, { replace = false } = {}) {

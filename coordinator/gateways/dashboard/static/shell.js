@@ -1,4 +1,4 @@
-/** What surrounds every view: navigation, the state of the connection, theme, help and the user. */
+/** The frame around every view, with the navigation, connection state, theme switch, help and user name. */
 
 import { banner } from "./banner.js";
 import { h, render } from "./lib/dom.js";
@@ -29,7 +29,7 @@ export class Shell {
     });
   }
 
-  /** @param {string} view the current one */
+  /** @param {string} view The name of the current view. */
   select(view) {
     this.view = view;
     const title = VIEWS.find(({ name }) => name === view)?.title;
@@ -38,7 +38,7 @@ export class Shell {
     this.#revealTab();
   }
 
-  /** On phones, not all tabs have room. */
+  /** Scrolls the current tab into view, because not all tabs fit on a phone. */
   #revealTab() {
     const nav = /** @type {HTMLElement} */ (header.querySelector("nav"));
     const tab = /** @type {HTMLElement | null} */ (nav.querySelector("[aria-current]"));
@@ -136,7 +136,7 @@ export class Shell {
       { class: "user" },
       icon("user"),
       h("b", null, inLine(user)),
-      // A page can't make the browser stop showing its certificate.
+      // A user with a client certificate can't log out, because a page can't stop the browser from presenting it.
       credentials.token
         ? h("button", { type: "button", class: "link", onclick: logOut }, "Log out")
         : h("span", { class: "quiet" }, "certificate"),

@@ -1,4 +1,4 @@
-/** Keys that do something anywhere on the page, and the dialog that lists them. */
+/** Keyboard shortcuts, and the dialog that lists them. */
 
 import { showDialog } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
@@ -6,10 +6,10 @@ import { go, linkTo } from "./routes.js";
 import { offeredViews } from "./views/all.js";
 
 const OFF = "coordinator.shortcuts-off";
-/** How long the second key of a pair may take. */
+/** How long to wait for the second key of a two-key shortcut. */
 const PAIR_MS = 1000;
 
-/** @typedef {{keys: string, does: string, run: () => void}} Shortcut `keys`: one, or two with a space */
+/** @typedef {{keys: string, does: string, run: () => void}} Shortcut `keys` is one key, or two as in "g c". */
 
 /** @returns {Shortcut[]} */
 const everywhere = () => [
@@ -26,7 +26,7 @@ let ofView = [];
 let first = "";
 let forgetting = 0;
 
-/** @param {Shortcut[]} shortcuts those of the current view */
+/** @param {Shortcut[]} shortcuts The shortcuts of the current view. */
 export function setShortcuts(shortcuts) {
   ofView = shortcuts;
 }

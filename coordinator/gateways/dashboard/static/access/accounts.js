@@ -1,4 +1,4 @@
-/** What the pages of users and of roles share. */
+/** Helpers that the pages of users and of roles share. */
 
 import { changeButton } from "../controls.js";
 import { h } from "../lib/dom.js";
@@ -8,7 +8,7 @@ import { linkTo } from "../routes.js";
 import { account, isRoot } from "../server/account.js";
 import { filters, nothing } from "../views/listing.js";
 
-/** Lines of one cell in a list. */
+/** The maximum number of items that one table cell lists. */
 const LINES = 5;
 
 export const linkWith = (path, name, value) => linkTo(path, { [name]: encodeURIComponent(value) });
@@ -16,14 +16,14 @@ export const linkWith = (path, name, value) => linkTo(path, { [name]: encodeURIC
 /** Returns the parameters that name a user or a role in a request. */
 export const named = (name) => ({ name: encodeURIComponent(name) });
 
-/** Whether it is the user or the role that must stay while authentication is on. */
+/** Returns whether a user or role is `root` while authentication is on, and so can't be deleted. */
 export const isProtected = (name) => name === "root" && account.value?.enabled;
 
-/** Returns a button that only the role root gets. */
+/** Returns a button that is shown only to users with the role `root`. */
 export const rootButton = (text, onclick, properties = {}) =>
   changeButton(isRoot(), { onclick, ...properties }, text);
 
-/** Returns what stands above the list of users, or of roles. */
+/** Returns the function that draws the header of the user or role list. Users without `root` see the text `limited`. */
 export const headOf = (noun, limited, add) => (listing) => [
   !account.value?.enabled &&
     h("p", { class: "caution" }, "Authentication is off: every client may do everything."),
@@ -35,7 +35,7 @@ export const headOf = (noun, limited, add) => (listing) => [
 export const none = (listing, noun) =>
   nothing(listing.text("search") ? "Nothing matches this filter." : `No ${noun}s.`);
 
-/** Returns a line for each of the first items. */
+/** Returns a line for each of the first `LINES` items, and a count of the rest. */
 export const lines = (items, line) => [
   items.slice(0, LINES).map((item) => h("div", null, line(item))),
   items.length > LINES && below(`and ${number(items.length - LINES)} more`),

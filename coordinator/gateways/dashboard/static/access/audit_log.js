@@ -25,7 +25,7 @@ const resultOf = ({ result, count, since }) => [
   count > 1 && below(`${number(count)} times`, since && [" since ", when(since)]),
 ];
 
-/** Says whose log this is, and leads to those of the other members. */
+/** Returns a note that names the node of this log, and links to the logs of the other members. */
 function scopeOf(node) {
   const others = (connection.value.cluster?.members ?? []).filter(
     ({ name, address }) => name !== node && address,

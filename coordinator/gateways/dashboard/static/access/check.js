@@ -1,4 +1,4 @@
-/** "May this user do that?", answered by the rules with which the node decides. */
+/** The tab that asks the node whether a user has access to a key, prefix, service or channel. */
 
 import { h } from "../lib/dom.js";
 import { badge } from "../lib/table.js";
@@ -9,7 +9,7 @@ import { nothing } from "../views/listing.js";
 
 const ACCESS = { read: "read", write: "write", "read-write": "read and write" };
 
-/** What can be asked about, each with the parameter of the request and the prefix of its value. */
+/** The kinds of resource that can be checked. The request sends `prefix` and the resource's name in `parameter`. */
 const KINDS = {
   key: { text: "the key", parameter: "key", example: "/shop/colour" },
   prefix: { text: "all keys with the prefix", parameter: "prefix", example: "/config/orders/" },
@@ -64,7 +64,7 @@ export const CHECK = {
   },
   draw({ question, verdict }) {
     if (!verdict) return nothing("Complete the question, and the node answers it.");
-    // The question is repeated, as the fields may already hold the next one.
+    // Repeat the question in the answer, because the user may already have typed another question.
     const { user, access, kind, name } = question;
     const { allowed, reason } = verdict;
     return h(

@@ -11,18 +11,17 @@ import { named } from "./accounts.js";
  * @typedef {object} Fields
  * @property {Record<string, any>} values
  * @property {(label: string, name: string, properties?: object) => Child} text
- * @property {(label: string, name: string, options: string[][]) => Child} choice each a value and its text
+ * @property {(label: string, name: string, options: string[][]) => Child} choice Each option is [value, text].
  * @property {(label: string, name: string) => Child} check
  */
 
 /**
- * Shows a form. Returns what `send` does; null: it was cancelled.
- *
+ * Shows a form. Returns the result of `send`, or null if the user cancels.
  * @template Result
  * @param {string} title
- * @param {string} action the label of the button that sends it
+ * @param {string} action The label of the submit button.
  * @param {(fields: Fields) => Child} draw
- * @param {(values: Record<string, any>) => Promise<Result>} send throws to show why not
+ * @param {(values: Record<string, any>) => Promise<Result>} send If it throws, the form shows the error.
  * @returns {Promise<Result | null>}
  */
 export async function fillIn(title, action, draw, send) {
@@ -109,13 +108,12 @@ export async function fillIn(title, action, draw, send) {
     close = closing;
     return form;
   });
-  // Closing the dialog does not call back a request that is under way.
+  // Closing the dialog does not cancel a request in flight, so wait for its result.
   return sending;
 }
 
 /**
- * Asks before something is taken away from a user or a role, and does it; see `confirmChange`.
- *
+ * Asks for confirmation, and then deletes a user or role or revokes some of its rights; see `confirmChange`.
  * @param {string} name
  * @param {"users" | "roles"} kind
  * @param {string} account The name of the user or role.

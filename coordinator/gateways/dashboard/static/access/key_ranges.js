@@ -1,4 +1,4 @@
-/** Keys in words, as permissions and entries of the audit log name them. */
+/** Describes in words the key, prefix or range of a permission or of an audit log entry. */
 
 import { h } from "../lib/dom.js";
 import { inLine } from "../lib/text.js";

@@ -1,4 +1,4 @@
-/** Quotas with what is used of them, and what each user holds. */
+/** The tab that shows the quotas with their usage, and the resources that each user holds. */
 
 import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
@@ -25,7 +25,7 @@ const LIMITS = {
 };
 
 const kindOf = (quota) => ("user" in quota ? "user" : "prefix");
-/** Returns the prefix or the user, as a key. */
+/** Returns the prefix or user that a quota applies to, as a byte string (see lib/keys.js). */
 const nameOf = (quota) => keyIn(quota, kindOf(quota));
 const textOf = (quota) => textOfKey(nameOf(quota)) ?? keyToUrl(nameOf(quota));
 
@@ -69,7 +69,7 @@ const edit = (kind, subject, changed) =>
           if (!/^\d{0,20}$/.test(text)) throw new Error(`${label}: "${text}" is no whole number.`);
           if (text) amounts[name] = numberIn(text);
         }
-        // If the name has a quota already, the next preview shows it.
+        // Remember the typed name, so that the next preview shows its quota if one already exists.
         if (!quota) subject = keyFromText(values.name);
         await write("PUT", "/quotas", amounts, { [kind]: keyToUrl(subject) });
         changed();
@@ -147,7 +147,7 @@ function usageOf(users) {
   ]);
 }
 
-/** Returns the first of the rows that match the filter. */
+/** Draws up to `ROWS_MAX` rows that match the filter. */
 function matching(rows, search, draw, empty) {
   const found = rows.filter((row) => !search || shows(draw([row]), search));
   if (!found.length) return nothing(rows.length ? "Nothing matches this filter." : empty);

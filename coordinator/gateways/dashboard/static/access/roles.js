@@ -1,4 +1,4 @@
-/** Roles with their rights. The node knows the purposes, such as `app`, and which keys each one needs. */
+/** Roles with their rights. A purpose, such as `app`, is a named set of permissions that the node defines. */
 
 import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
@@ -40,7 +40,7 @@ const pageOf = (role) => linkWith("access/roles", "role", role);
 const patch = (role, fields) => change("PATCH", "/roles", fields, named(role));
 const capitalised = (word) => word[0] + word.slice(1).toLowerCase();
 
-/** Returns the description of a purpose, in which no line ends within an option. */
+/** Returns the description of a purpose, with markup that prevents line breaks inside options such as `--app`. */
 const described = (text) =>
   text
     ?.split(/(--[a-z-]+)/)
@@ -212,7 +212,7 @@ export const ROLES = {
     }),
     draw({ roles: [role], purposes }, listing) {
       if (role) return rolePage(role, purposes, listing.load);
-      // Users can have the role root without its being added.
+      // The role `root` is built in, so users can have it even if the node does not list it.
       const builtIn = listing.text("role") === "root";
       return nothing(builtIn ? `The role root may do ${EVERYTHING}.` : "You see no such role.");
     },

@@ -162,13 +162,13 @@ function showSecret(secret) {
       h(
         "footer",
         null,
-        // This button keeps away from the place where Create was, which a second click may hit.
+        // Place this button away from where Create was, so that a double click does not close the dialog.
         h(
           "button",
           { type: "button", style: { "margin-right": "auto" }, onclick: () => close() },
           "Done",
         ),
-        // Browsers have a clipboard only for pages that arrive by HTTPS, or from this machine.
+        // Browsers offer the clipboard only to pages that are served over HTTPS or from localhost.
         navigator.clipboard &&
           h("button", { type: "button", class: "primary", onclick: copy }, "Copy"),
       ),

@@ -18,7 +18,7 @@ const ROWS_MAX = 200;
  * @property {string} [missing] why the request failed
  */
 
-/** Returns the name of an application as it stands in keys. */
+/** Returns the name of an application in the escaped form that keys use. */
 export const nameInKeys = (name) =>
   keyFromText(name.replace(/[%/@+\x00-\x1f\x7f]/g, (each) => encodeURIComponent(each)));
 
@@ -26,7 +26,7 @@ export const nameInKeys = (name) =>
  * Returns what the programs of an application report, as far as the user may read it.
  *
  * @param {string} application
- * @param {boolean} all false: programs only if there are faults
+ * @param {boolean} all If false, the programs are read only if there are faults.
  * @returns {Promise<Reports>}
  */
 export function readReports(application, all) {
@@ -46,9 +46,10 @@ async function askForReports(application, all) {
 }
 
 /**
- * Returns the documents that programs refuse, each with their number. A fault names no document, so these are the
- * program's documents that are newer than what it uses; if that is not known, the newest one.
+ * Maps each document that programs refuse to the number of those programs.
  *
+ * A fault does not name a document, so it is attributed to the program's documents that are newer than the revision
+ * that the program uses. If that revision is unknown, the fault is attributed to the program's newest document.
  * @param {any[]} documents
  * @param {Reports} reports
  * @returns {Map<any, number>}
@@ -100,7 +101,7 @@ export function showPrograms(application, { programs, faults, missing }) {
   const refusing = new Set(faults.map((fault) => fault.instance));
   const behind = programs.filter((each) => !each.current);
   const early = programs.filter((each) => each.next.length).length;
-  // What needs attention comes first.
+  // List outdated programs first.
   const shown = [...behind, ...programs.filter((each) => each.current)].slice(0, ROWS_MAX);
   return [
     h(

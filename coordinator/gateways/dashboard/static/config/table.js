@@ -21,7 +21,7 @@ function healthOf({ unreadable, faults, rollouts, unchecked }) {
   if (faults) return "refused";
   if (rollouts) return "rollout";
   if (unchecked) return "unchecked";
-  // Not every user may read the faults of programs.
+  // The number of faults is missing if the user may not read them.
   return faults === 0 ? "used" : "readable";
 }
 

@@ -1,17 +1,17 @@
-/** The shares of the users that really get each variant, as the node calculates them. */
+/** Shows the percentage of users who get each variant of a flag, as the node calculates it. */
 
 import { h } from "../lib/dom.js";
 import { counted, inLine } from "../lib/text.js";
 import { describe } from "./rules.js";
 import { listLengths } from "./value_lists.js";
 
-/** Characters of a condition that are shown. */
+/** The maximum number of characters shown of a condition. */
 const CONDITION_LENGTH = 300;
 const COLOURS = 5;
 
 /** @typedef {{when?: any, shares?: {variant: string | null, percent: number}[]}} Group */
 
-/** Returns a share with few digits, but never as all or nobody unless it is. */
+/** Formats a percentage with at most two decimals, but never rounds it to 0 or 100. */
 function percentOf(percent) {
   const rounded = Number(percent.toFixed(2));
   return `${rounded === 0 || rounded === 100 ? percent : rounded} %`;
@@ -31,8 +31,7 @@ export function showCondition(when) {
 }
 
 /**
- * Returns in one sentence what the users get who meet no condition.
- *
+ * Returns a sentence that says which variants go to the users who meet no condition.
  * @param {Group[]} groups
  */
 export function sentenceOf(groups) {

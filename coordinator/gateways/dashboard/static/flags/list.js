@@ -1,22 +1,22 @@
-/** All flags that the user may read. After a change, only the flags that it concerns are read again. */
+/** The list of all flags that the user may read. After a change, only the changed flags are read again. */
 
 import { textOfKey } from "../lib/keys.js";
 import { read } from "../server/api.js";
 
 export const PREFIX = "/flags/";
 const PAGE = 1000;
-/** If more flags have changed, reading all takes less time. */
+/** The maximum number of changed flags to read one by one. Beyond that, reading all flags is faster. */
 const SINGLE_MAX = 20;
 
 export const pathOf = (name) => `/flags/${encodeURIComponent(name)}`;
 
 export class FlagList {
-  /** @param {(flags: any[]) => void} begun called with the first of several pages */
+  /** @param {(flags: any[]) => void} begun Gets the first page early, if the first load has several pages. */
   constructor(begun) {
     this.begun = begun;
     /** @type {any[]} */
     this.flags = [];
-    /** That of the last time that all were read; -1: they must be read. */
+    /** The revision at which all flags were last read, or -1 if they must all be read next time. */
     this.revision = -1;
     /** @type {import("../server/updates.js").Changes[]} */
     this.changes = [];
@@ -28,7 +28,7 @@ export class FlagList {
     this.changes.push(changes);
   }
 
-  /** Returns the flags with all changes that were noted. */
+  /** Returns the flags, after reading the changes that were passed to `note`. */
   async read() {
     const reading = this.reading.then(() => this.#read());
     this.reading = reading.catch(() => (this.revision = -1));
@@ -42,7 +42,7 @@ export class FlagList {
       textOfKey(key.slice(PREFIX.length)),
     );
     const unknown = Math.max(0, ...changes.map((each) => each.unknown));
-    // Dots would be taken for steps in the path.
+    // A flag whose name has only dots can't be read alone, because URLs treat `.` and `..` as relative paths.
     if (
       unknown > this.revision ||
       names.length > SINGLE_MAX ||

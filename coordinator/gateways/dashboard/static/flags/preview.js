@@ -13,7 +13,7 @@ import { sentenceOf, showGroups } from "./groups.js";
 import { pathOf, PREFIX } from "./list.js";
 import { ruleDrafts } from "./rule_editor.js";
 
-/** How many variants a question lists. */
+/** The maximum number of variants that the dialog for switching off lists. */
 const VARIANTS_NAMED = 10;
 
 export const isDisabled = (flag) => flag.state === "DISABLED";
@@ -37,7 +37,7 @@ const confirmFlag = (name, key, describe, failed) =>
     failed,
   );
 
-/** Returns who would get what if some fields of the definition changed. Throws an error if it could not be used. */
+/** Returns which users would get which variant after `changes`. Throws if the changed definition is invalid. */
 async function groupsWith(flag, changes) {
   const { fault, groups = [] } = await checkEntry(
     keyFromText(PREFIX + flag.key),
@@ -159,7 +159,10 @@ export const setRollout = (key, percent) =>
     };
   });
 
-/** Replaces the rule, which was `base` when the user began to edit it. Throws its errors, for the editor to show. */
+/**
+ * Asks for confirmation and replaces the rule. `base` is the rule at the time when the user began to edit. Errors are
+ * thrown, so that the editor can show them.
+ */
 export function setRule(key, rule, base) {
   const describe = async (flag) => {
     const { rule: before = null } = flag;
@@ -181,7 +184,11 @@ export function setRule(key, rule, base) {
   });
 }
 
-/** Returns the JSON Merge Patch that replaces one rule with another. It merges objects, but replaces lists. */
+/**
+ * Returns the JSON Merge Patch that replaces one rule with another.
+ *
+ * Such a patch merges objects but replaces lists, so the old operator is set to null and the arguments form a list.
+ */
 function replacement(before, rule) {
   const [[operator, given] = []] = Object.entries(rule ?? {});
   if (operator === undefined) return null;

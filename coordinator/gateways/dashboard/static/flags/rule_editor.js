@@ -1,4 +1,4 @@
-/** Edits the rule of a flag in a form and as JSON, side by side; each follows the other. */
+/** Edits the rule of a flag in a form and as JSON, side by side. A change on one side updates the other. */
 
 import { changeButton } from "../controls.js";
 import { h } from "../lib/dom.js";
@@ -34,7 +34,7 @@ export class RuleEditor {
     /** The rule that the user began with. */
     this.base = definition.targeting ?? null;
     this.text = textOfRule(this.base);
-    /** null: the form can't show the text. */
+    /** The rows of the form, or null if the form can't represent the JSON text. */
     this.rows = rowsOf(this.base);
     this.fault = "";
     if (this.rows?.length === 0) this.#change(() => this.#addRow());
@@ -65,7 +65,7 @@ export class RuleEditor {
     this.rows?.push({ conditions: [newCondition()], variant });
   }
 
-  /** Changes the rows, and the text with them. */
+  /** Calls `change`, which modifies the rows, and then updates the JSON text. */
   #change(change) {
     change();
     this.text = textOfRule(ruleOf(this.rows ?? []));
@@ -73,7 +73,7 @@ export class RuleEditor {
     this.owner.draw();
   }
 
-  /** Changes the text, and the rows with it. */
+  /** Sets the JSON text, and updates the rows from it. */
   #type(text) {
     this.text = text;
     this.rows = faultInJson(text.trim() || "null") ? null : rowsOf(parse(text.trim() || "null"));

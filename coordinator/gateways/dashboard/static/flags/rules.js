@@ -1,10 +1,10 @@
-/** Common targeting rules as rows of a form, and back; and conditions in words. */
+/** Converts common targeting rules to rows of a form and back, and describes conditions in words. */
 
 import { numberIn, stringify } from "../lib/json.js";
 import { textOfValues, valuesIn, valuesOf, withNumbers } from "./value_lists.js";
 
 /**
- * @typedef {{attribute: string, test: string, value: string}} Condition `test`: a name in TESTS
+ * @typedef {{attribute: string, test: string, value: string}} Condition `test` is a key of `TESTS`.
  * @typedef {{conditions: Condition[], variant: string}} Row users who meet all conditions get the variant
  */
 
@@ -12,13 +12,14 @@ export const ONE_OF = "is one of";
 
 const isText = (value) => typeof value === "string";
 const asText = {
-  // A field drops line ends, and spaces around a pasted value are not meant. Such texts can only be edited as JSON.
+  // An input field drops line breaks, and `write` trims the spaces that come with pasted values. So a text with a line
+  // break or surrounding spaces can only be edited as JSON.
   read: (value) => (isText(value) && !/^\s|[\r\n]|\s$/.test(value) ? value : null),
   write: (text) => text.trim(),
 };
 const asNumber = {
   read: (value) => (typeof value === "number" || value instanceof Number ? String(value) : null),
-  // Anything else stays text, and the form says so.
+  // Input that is not a number stays text, which `faultIn` reports.
   write: (text) => numberIn(text.trim()) ?? text,
 };
 const asList = {
@@ -26,7 +27,7 @@ const asList = {
     const values = valuesOf(list);
     return values && textOfValues(values);
   },
-  // The id of a user is always a text.
+  // The id of a user is always a string, so its list needs no numbers.
   write: (text, attribute) =>
     attribute === "targetingKey" ? valuesIn(text) : withNumbers(valuesIn(text)),
 };
@@ -37,8 +38,9 @@ const asConstant = (constant) => ({
 });
 
 /**
- * `middle`: an argument between the attribute and the value. `fixed`: the user gives no value.
+ * The comparisons that the form offers, by label.
  *
+ * `middle` is an argument between the attribute and the value. `fixed` means that the user enters no value.
  * @type {Record<string, {operator: string, middle?: string, fixed?: boolean, read: Function, write: Function}>}
  */
 export const TESTS = {
@@ -55,7 +57,7 @@ export const TESTS = {
   "is a version before": { operator: "sem_ver", middle: "<", ...asText },
 };
 
-/** Returns the arguments of a rule with this operator; null: it is something else. */
+/** Returns the arguments of a rule, or null unless the rule is this operator with a list of arguments. */
 function argumentsOf(rule, operator) {
   const only = rule && typeof rule === "object" && Object.keys(rule).length === 1;
   return only && Array.isArray(rule[operator]) ? rule[operator] : null;
@@ -79,8 +81,7 @@ function conditionsOf(rule) {
 }
 
 /**
- * Returns the rows of a rule; null: the form can't show it.
- *
+ * Returns the rows of a rule, or null if the form can't represent the rule.
  * @returns {Row[] | null}
  */
 export function rowsOf(rule) {
@@ -115,8 +116,8 @@ export function ruleOf(rows) {
 }
 
 /**
- * Returns what is wrong with rows that would still make a valid rule; empty: nothing.
- *
+ * Returns a message about the first missing or malformed input in the rows, or an empty string if there is none. The
+ * node would accept such rows as a valid rule.
  * @param {Row[]} rows
  */
 export function faultIn(rows) {
@@ -134,7 +135,7 @@ export function faultIn(rows) {
   return "";
 }
 
-/** Returns a condition in words, or else as JSON. */
+/** Returns a condition in words, or as JSON if the form can't represent it. */
 export const describe = (rule) =>
   conditionsOf(rule)
     ?.map(({ attribute, test, value }) => `${attribute} ${test} ${value}`.trim())

@@ -34,7 +34,7 @@ export class Trial {
     this.draw = draw;
     this.user = "";
     this.attributes = "";
-    /** The last result, and the version of the flag that it is about. */
+    /** The last result, with the name and revision of the flag that was evaluated. */
     this.result =
       /** @type {{name: string, revision: number, shown: import("../lib/dom.js").Child} | null} */ (
         null
@@ -49,7 +49,7 @@ export class Trial {
       if (faultIn(attributes) || !attributes.startsWith("{")) {
         throw new Error('The attributes must be a JSON object, such as {"plan": "pro"}.');
       }
-      // As text, so that large numbers stay what they are.
+      // Send the attributes as they were typed, so that large numbers are not rounded.
       const body = `{"user": ${stringify(user || null)}, "attributes": ${attributes}}`;
       const found = await (
         await send(urlOf(`${pathOf(name)}/explain`), { method: "POST", body, readOnly: true })

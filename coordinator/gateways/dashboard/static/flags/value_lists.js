@@ -1,10 +1,10 @@
-/** The values of the comparison "is one of": as the text of a field, and as the list in a rule. */
+/** Converts the values of the comparison "is one of" between the text of a field and the list in a rule. */
 
 import { numberIn, stringify } from "../lib/json.js";
 
-/** As in CSV, commas separate the values. A value in quotes may contain commas, and doubles its own quotes. */
+/** Matches one value of a comma-separated list. As in CSV, a quoted value may contain commas and doubled quotes. */
 const VALUE = /\s*"((?:[^"]|"")*)"\s*(?=,|$)|[^,]+/g;
-/** In source code, a value in either kind of quotes may contain commas. */
+/** Matches one value of a list from source code. A value in single or double quotes may contain commas. */
 const LITERAL = /\s*(?:"[^"]*"|'[^']*')\s*(?=,|$)|[^,]+/g;
 
 /** @param {string} text */
@@ -40,8 +40,8 @@ export function cellsIn(text) {
 }
 
 /**
- * Returns the list for a rule. The operator `==` finds "42" equal to 42, but `in` does not, so the list has both.
- *
+ * Returns the list for a rule, with each numeric value both as a string and as a number. Both are needed because the
+ * operator `in`, unlike `==`, treats "42" and 42 as different.
  * @param {string[]} values
  */
 export const withNumbers = (values) => [

@@ -7,7 +7,7 @@ import { format, isJson } from "../lib/json.js";
 import { masked, MASK } from "../lib/secrets.js";
 import { counted, visible } from "../lib/text.js";
 
-/** Unchanged lines around each change. */
+/** The number of unchanged lines shown around each change. */
 const CONTEXT = 3;
 const LINES_MAX = 2000;
 const LINE_LENGTH_MAX = 2000;
@@ -15,9 +15,8 @@ const LINE_LENGTH_MAX = 2000;
 /** @typedef {import("../lib/diff.js").Line} Line */
 
 /**
- * Returns the lines of two values: of their text, or of their digits. JSON in one line is laid out first, as else all
- * of it would have changed.
- *
+ * Returns the line diff of two values. If either is not UTF-8, their hex dumps are compared. Single-line JSON is
+ * pretty-printed first, because otherwise any change would mark the whole value.
  * @param {Uint8Array} before
  * @param {Uint8Array} after
  * @param {string | undefined} key
@@ -27,7 +26,7 @@ function linesOf(before, after, key) {
   const texts = [fromUtf8(before), fromUtf8(after)];
   if (texts.some((text) => text === null)) return compare(toHex(before), toHex(after));
   const [one, other] = /** @type {string[]} */ (texts);
-  // After the line end of the last line, there is no further one.
+  // Drop the final line break, so that it does not appear as an extra empty line.
   const end = [one, other].every((text) => !text || text.endsWith("\n")) ? -1 : undefined;
   const [old, now] = [one.slice(0, end), other.slice(0, end)];
   const both = [old, now].every((text) => /^\s*[{[]/.test(text) && isJson(text));
@@ -50,10 +49,9 @@ function diffMasked(key, old, now) {
 }
 
 /**
- * Returns a text around one of its lines, which is marked.
- *
+ * Returns an excerpt of a text, with the line `number` highlighted.
  * @param {string} text
- * @param {number} number from 1
+ * @param {number} number The line number, counted from 1.
  */
 export function showLine(text, number) {
   const lines = text.split("\n");
@@ -76,11 +74,10 @@ export function showLine(text, number) {
 }
 
 /**
- * Returns the changed lines, with some around them.
- *
+ * Returns a table of the changed lines, with `CONTEXT` unchanged lines around each change.
  * @param {Uint8Array} before
  * @param {Uint8Array} after
- * @param {string} [key] that of the values, if their secrets are to be masked
+ * @param {string} [key] The key of the values. If it is given, their secrets are masked.
  */
 export function showChanges(before, after, key) {
   const lines = linesOf(before, after, key);
@@ -114,8 +111,8 @@ export function showChanges(before, after, key) {
 }
 
 /**
- * Returns for each changed line the one that it replaces, or that replaces it, if as many were removed as added.
- *
+ * Maps each removed line to the added line that replaces it, and the reverse. Lines are paired only in blocks that
+ * remove and add the same number of lines.
  * @param {Line[]} lines
  */
 function partnersOf(lines) {
@@ -161,7 +158,7 @@ function row(line, other) {
 
 /** Returns a line with a mark for the words that differ from another line. */
 function markDifference(text, other) {
-  // Numbers are words, too, and so is each other character.
+  // A word is a run of letters, digits and underscores, or any other single character.
   const [words, others] = [text, other].map((line) => line.match(/[\p{L}\p{N}_]+|./gsu) ?? []);
   let head = 0;
   while (head < words.length && words[head] === others[head]) head += 1;

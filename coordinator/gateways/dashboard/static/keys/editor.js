@@ -1,6 +1,6 @@
 /**
- * Editing a value, in three steps: writing, a review of the changed lines and by the node, saving. If somebody else saved meanwhile, both
- * versions are shown, and nothing is overwritten.
+ * The editor for a value. The user writes the value, reviews the diff while the node validates it, and saves. If
+ * somebody else has saved the key meanwhile, both versions are shown, and nothing is overwritten.
  */
 
 import { changeButton } from "../controls.js";
@@ -34,37 +34,37 @@ function isMeantAsJson(key, text) {
 export class Editor {
   /**
    * @param {string} key
-   * @param {Entry | null} entry as it was read; null: the key does not exist
+   * @param {Entry | null} entry The entry as it was read, or null if the key does not exist.
    */
   constructor(key, entry) {
     this.key = key;
     this.base = entry;
     this.step = /** @type {"write" | "review" | "conflict"} */ ("write");
     this.theirs = /** @type {Entry | null} */ (null);
-    /** What somebody else saved meanwhile, as far as it is known. */
+    /** The entry that somebody else has saved during the edit, or null if none is known. */
     this.newer = /** @type {Entry | null} */ (null);
     this.fault = "";
-    /** What the node says about the text; null: nothing yet. */
+    /** The result of the node's validation, or null until it arrives. */
     this.verdict = /** @type {import("./entry.js").Review | null} */ (null);
     this.busy = false;
-    /** Called when something is to be drawn, and when the user has finished; with the new revision if it was saved. */
+    /** The pane sets these callbacks. `finish` ends the edit, and gets the new revision if the value was saved. */
     this.draw = () => {};
     this.finish = /** @type {(revision?: number) => void} */ (() => {});
     this.#take(entry?.bytes ?? NOTHING);
     drafts.set(key, this);
   }
 
-  /** Makes this the text in the editor. */
+  /** Loads a value into the editor, as text if possible and otherwise as hex digits. */
   #take(bytes) {
     const text = fromUtf8(bytes);
-    // A browser's text field has only one kind of line end.
+    // A text area turns all line breaks into LF. Uniform CRLF is restored on saving; any other CR requires hex.
     const others = text?.replaceAll("\r\n", "").match(/[\r\n]/g) ?? [];
     this.windowsLines = text !== null && text.includes("\r\n") && !others.length;
     this.isHex = text === null || (text.includes("\r") && !this.windowsLines);
     this.text = this.isHex ? toHex(bytes) : (text ?? "").replaceAll("\r\n", "\n");
   }
 
-  /** The bytes that the text stands for; null: none. */
+  /** The edited value as bytes, or null if the hex digits are invalid. */
   get bytes() {
     if (this.isHex) return fromHex(this.text);
     return toUtf8(this.windowsLines ? this.text.replaceAll("\n", "\r\n") : this.text);
@@ -75,7 +75,7 @@ export class Editor {
     return !bytes || !equal(bytes, this.base?.bytes ?? NOTHING);
   }
 
-  /** @param {Entry} entry the current one */
+  /** @param {Entry} entry The key's current entry. */
   note(entry) {
     this.newer = entry.revision === this.base?.revision ? null : entry;
   }
@@ -353,7 +353,7 @@ export class Editor {
     );
   }
 
-  /** Returns a value with both changes; null if they concern the same lines. */
+  /** Returns the three-way merge of both edits, or null if they conflict or a value is not text. */
   #merged(before, theirs, mine) {
     const texts = [before, theirs, mine].map(fromUtf8);
     if (texts.includes(null)) return null;
@@ -361,7 +361,7 @@ export class Editor {
     const merged = merge(base, one, other);
     if (merged !== null) return toUtf8(merged);
     if (![base, one, other].every(isJson)) return null;
-    // The comparison shows JSON of one line with a line for each value, so those count as different lines.
+    // The diff shows single-line JSON with one line for each value, so try to merge by those pieces too.
     const json = merge(base, one, other, piecesOf, "");
     return json !== null && isJson(json) ? toUtf8(json) : null;
   }

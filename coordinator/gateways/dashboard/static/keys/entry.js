@@ -1,4 +1,4 @@
-/** Reads and writes single keys. A write carries the revision that was read, so it never overwrites another one. */
+/** Reads and writes single keys. Writes are conditional on the revision that was read, so no update is lost. */
 
 import { keyToUrl } from "../lib/keys.js";
 import { textOf } from "../routes.js";
@@ -9,16 +9,16 @@ const VERSIONS = 50;
 /**
  * @typedef {object} Entry
  * @property {Uint8Array} bytes
- * @property {number} revision that of the last write
- * @property {number} version how often the key was written since it was created
- * @property {string} session the one that owns the key; empty: none
+ * @property {number} revision The revision of the last write.
+ * @property {number} version The number of writes since the key was created.
+ * @property {string} session The session that owns the key, or an empty string.
  * @property {string} author
  * @property {string} time
  */
 
 /**
  * @param {string} key
- * @param {number} [revision] that of the store; by default, the current one
+ * @param {number} [revision] The store revision to read at. The default is the current revision.
  * @returns {Promise<Entry>}
  */
 export async function readEntry(key, revision) {
@@ -35,18 +35,17 @@ export async function readEntry(key, revision) {
 }
 
 /**
- * @param {Entry | null} entry as it was read; null: the key did not exist
+ * @param {Entry | null} entry The entry as it was read, or null if the key did not exist.
  * @returns {Record<string, string>}
  */
 const condition = (entry) =>
   entry ? { "If-Match": `"${entry.revision}"` } : { "If-None-Match": "*" };
 
 /**
- * Writes a value, unless the key has changed since it was read. It keeps its session. Returns the revision.
- *
+ * Writes a value unless the key has changed since it was read, and returns the revision. The key keeps its session.
  * @param {string} key
  * @param {Uint8Array} bytes
- * @param {Entry | null} entry as it was read; null: the key did not exist
+ * @param {Entry | null} entry The entry as it was read, or null if the key did not exist.
  * @returns {Promise<number>}
  */
 export async function writeEntry(key, bytes, entry) {
@@ -61,15 +60,14 @@ export async function writeEntry(key, bytes, entry) {
 
 /** @typedef {{fault?: string, line?: number, warnings: string[], groups?: any[]}} Review */
 
-/** The endpoints that check values, by the prefixes of their keys; and whether they take the key with that prefix. */
+/** The endpoints that validate values. `whole` says whether an endpoint expects the key including its prefix. */
 const CHECKS = [
   { prefix: "/config/", path: "/check/config", whole: true },
   { prefix: "/flags/", path: "/check/flag", whole: false },
 ];
 
 /**
- * Asks the node whether programs could use a value. Throws a Failure if it does not say.
- *
+ * Asks the node whether programs could use a value. Throws a Failure if the request fails.
  * @param {string} key
  * @param {Uint8Array} bytes
  * @returns {Promise<Review>}

@@ -1,4 +1,4 @@
-/** All keys with a prefix: their values at a glance, and what changes all of them. */
+/** The pane for a folder, which previews all keys with a prefix and has the buttons that act on all of them. */
 
 import { changeButton, readOnly } from "../controls.js";
 import { ask, notify } from "../lib/dialog.js";
@@ -22,9 +22,9 @@ import { copyKeys, deleteKeys, exportKeys, importKeys, possibleMoves } from "./m
 
 const PAGE = 100;
 const PREVIEW_BYTES = 200;
-/** In a folder with more keys, only the dialogs find out whether they can be copied or renamed. */
+/** For a folder with more keys than this, Copy and Rename are offered without asking the node first. */
 const EXAMINED_MAX = 1000;
-/** Changes within this time are read at once. */
+/** How long to wait after a change before reloading, so that a burst of changes causes only one reload. */
 const SETTLE_MS = 300;
 
 export class FolderPane {

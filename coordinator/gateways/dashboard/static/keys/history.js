@@ -1,4 +1,4 @@
-/** The versions of a key: who changed what and when, and restoring one. */
+/** The history of a key, which shows who changed what and when, and lets the user restore a version. */
 
 import { changeButton } from "../controls.js";
 import { notify } from "../lib/dialog.js";
@@ -29,7 +29,7 @@ export class History {
     this.failure = "";
     /** The changed lines of opened versions, by revision. */
     this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
-    /** Whether one of them has had a secret. */
+    /** Whether any version that was opened so far contains a secret. */
     this.hasSecrets = false;
     /** Why programs can't use a version, by revision. A version is checked whenever it is opened or restored. */
     this.faults = /** @type {Map<number, string | undefined>} */ (new Map());
@@ -60,7 +60,7 @@ export class History {
     return fault;
   }
 
-  /** Opens or closes a version. */
+  /** Expands or collapses the diff of a version. */
   async #toggle(index) {
     const versions = this.versions ?? [];
     const { revision, deleted } = versions[index];
@@ -95,7 +95,7 @@ export class History {
 
   /**
    * @param {Version} version
-   * @param {import("./entry.js").Entry | null} entry the current one
+   * @param {import("./entry.js").Entry | null} entry The key's current entry.
    */
   async #restore(version, entry) {
     try {
@@ -118,7 +118,7 @@ export class History {
   }
 
   /**
-   * @param {import("./entry.js").Entry | null} entry the current one; null: the key does not exist
+   * @param {import("./entry.js").Entry | null} entry The key's current entry, or null if the key does not exist.
    * @param {boolean} writable
    */
   view(entry, writable) {

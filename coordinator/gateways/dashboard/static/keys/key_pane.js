@@ -1,4 +1,4 @@
-/** One key: its value, who wrote it, its history, and everything that changes it. */
+/** The pane for one key, with its value, author and history, and the buttons that change it. */
 
 import { confirmChange } from "../confirm.js";
 import { changeButton, readOnly } from "../controls.js";
@@ -151,7 +151,7 @@ export class KeyPane {
 
   #copyName() {
     const text = textOfKey(this.key);
-    // Browsers have a clipboard only for pages that arrive by HTTPS, or from this machine.
+    // Browsers offer the clipboard only to pages that are served over HTTPS or from localhost.
     if (text === null || !navigator.clipboard) return null;
     const copy = async () => {
       if (await attempt(() => navigator.clipboard.writeText(text))) notify("The name is copied.");

@@ -11,11 +11,14 @@ import { read, send, urlOf } from "../server/api.js";
 const LEFT_OUT =
   "Keys of sessions, such as instances and locks, and the cluster's own records are left out.";
 
-/** Counts one key, or the keys with a prefix, and those of them that an export or a copy leaves out. */
+/** Asks the node how many keys a name or prefix covers, and how many of them an export or a copy leaves out. */
 const summarise = (name, isPrefix = name.endsWith("/"), since = undefined) =>
   read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name), since });
 
-/** Returns the checkbox of a repeated preview. Without it, a key that a program keeps writing would block the change. */
+/**
+ * Returns the checkbox that skips the revision check, if the preview is a repeated one. Without this checkbox, a
+ * program that keeps writing a key would block the change forever.
+ */
 export const regardlessField = (repeated) =>
   repeated
     ? [
@@ -49,18 +52,17 @@ const movesOf = ({ keys, left_out: leftOut, movable }) => ({
 });
 
 /**
- * Returns whether a key or a folder can be copied, and renamed. If the node does not say, the dialogs ask it again.
- *
+ * Returns whether a key or folder can be copied, and whether it can be renamed. If the request fails, both are assumed
+ * to be possible, because the dialogs check again.
  * @param {string} from
  */
 export const possibleMoves = (from) =>
   summarise(from).then(movesOf, () => ({ copy: true, rename: true }));
 
 /**
- * Asks for a new name, and copies or renames. Returns that name; null: nothing was done.
- *
+ * Asks for a new name, and copies or renames the keys. Returns the new name, or null if nothing was done.
  * @param {string} from a key, or a prefix that ends with a slash
- * @param {{move: boolean}} options `move`: delete the keys under their old names
+ * @param {{move: boolean}} options With `move`, the keys are deleted under their old names.
  */
 export async function copyKeys(from, { move }) {
   const below = from.endsWith("/");
@@ -138,7 +140,7 @@ export function deleteKeys(prefix) {
         };
         await run({ compare, then }).catch(async (error) => {
           if (error.reason !== "TOO_MUCH_WORK") throw error;
-          // One transaction may not visit this many keys twice.
+          // Comparing and deleting this many keys exceeds the work limit of one transaction, so use two.
           await run({ compare });
           await run({ then });
         });
@@ -195,7 +197,7 @@ export async function exportKeys(prefix) {
 export async function importKeys(prefix) {
   let file = /** @type {File | null} */ (null);
   let replace = false;
-  // Every preview shows the same elements, which keep the chosen file.
+  // Create these elements only once, so that a repeated preview keeps the chosen file.
   const choices = document.createElement("div");
   choices.className = "stack";
   render(

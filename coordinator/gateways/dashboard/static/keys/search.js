@@ -1,4 +1,4 @@
-/** Searches keys and values, and shows what was found as it is found. */
+/** Searches keys and values, and shows the results as they arrive. */
 
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
@@ -9,7 +9,7 @@ import { urlOf } from "../server/api.js";
 import { Stream } from "../server/stream.js";
 
 const HITS = 100;
-/** Characters before the searched text in a value. */
+/** The number of characters that a snippet shows before the match. */
 const BEFORE = 24;
 const SNIPPET = 120;
 
@@ -92,12 +92,12 @@ export class Search {
     ];
   }
 
-  /** Returns text with marks where the searched one is. */
+  /** Returns a text with all matches highlighted. */
   #marked(text) {
     if (text === null) return null;
     const parts = [];
     const [whole, wanted] = [text.toLowerCase(), this.text.toLowerCase()];
-    // Some characters have another length in lower case.
+    // Highlight nothing if lowercasing changes the length, because the positions would be wrong.
     if (whole.length !== text.length) return inLine(text);
     let at = 0;
     for (let next; (next = whole.indexOf(wanted, at)) >= 0; at = next + wanted.length) {

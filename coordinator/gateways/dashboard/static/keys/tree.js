@@ -1,11 +1,11 @@
-/** The tree of keys as far as it was opened, one page of children at a time. Changes keep it current. */
+/** The model of the key tree. Opened folders are loaded a page at a time, and are updated when keys change. */
 
 import { keyIn, keyToUrl } from "../lib/keys.js";
 import { account, endOf, mayReadAll } from "../server/account.js";
 import { read } from "../server/api.js";
 
 const PAGE = 500;
-/** How many pages a link to a key among many others may load to show it in the tree. */
+/** The maximum number of pages that `find` loads in each folder. */
 const PAGES_TO_FIND = 40;
 
 /** A part of a path: a key, a folder of keys, or both. */
@@ -13,7 +13,7 @@ export class Item {
   /**
    * @param {Item | null} parent
    * @param {string} name
-   * @param {string} path the key, without a slash at the end if it is only a folder
+   * @param {string} path The full key, or the prefix of a folder without its trailing slash.
    */
   constructor(parent, name, path) {
     this.parent = parent;
@@ -24,22 +24,22 @@ export class Item {
     this.isKey = false;
     this.isFolder = false;
     this.open = false;
-    /** @type {Map<string, Item>} in order */
+    /** @type {Map<string, Item>} The loaded children by name, sorted by `place`. */
     this.children = new Map();
-    /** For the next page of children; undefined: all are here; null: none was read yet. */
+    /** The token of the next page of children. It is null before the first page, and undefined after the last. */
     this.next = /** @type {string | undefined | null} */ (null);
-    /** The place of the last child that was read. */
+    /** The `place` of the last child that was loaded. */
     this.last = "";
     this.loading = /** @type {Promise<void> | null} */ (null);
     this.failure = "";
   }
 
-  /** What all keys below begin with. */
+  /** The prefix of all keys below this item. */
   get prefix() {
     return this.parent ? `${this.path}/` : this.path;
   }
 
-  /** The place among its siblings: the server lists a folder by its keys, so with the slash. */
+  /** The sort key among siblings. For a mere folder it ends with a slash, to match the server's order. */
   get place() {
     return this.isKey ? this.name : `${this.name}/`;
   }
@@ -56,7 +56,7 @@ export class Tree {
     /** Folders that may have become empty. */
     this.maybeEmpty = /** @type {Set<Item>} */ (new Set());
     this.checking = false;
-    /** Whether the user may read only some keys, which then stand at the top. */
+    /** Whether the user may read only some keys. The readable keys and folders then form the top level. */
     this.limited = !mayReadAll("");
     if (this.limited) this.#limit();
   }
@@ -125,7 +125,7 @@ export class Tree {
     this.changed();
   }
 
-  /** Returns what is to be seen: items, and folders whose next page is still missing. */
+  /** Returns the visible rows. A row with `more` is a placeholder for the next page of a folder. */
   rows() {
     /** @type {{item: Item, more?: boolean, position?: number}[]} */
     const rows = [];
@@ -142,9 +142,8 @@ export class Tree {
   }
 
   /**
-   * Opens the folders above a key or a folder. Returns its item; null: it is not among the first ones.
-   *
-   * @param {string} wanted a key, or what the keys of a folder begin with
+   * Opens the folders above a key or folder. Returns its item, or null if it is not found in `PAGES_TO_FIND` pages.
+   * @param {string} wanted A key, or the prefix of a folder.
    * @param {{folder?: boolean}} [options]
    */
   async find(wanted, { folder: isFolder = false } = {}) {
@@ -164,7 +163,7 @@ export class Tree {
     }
   }
 
-  /** Returns the child that is a key, or the folder that leads to it; undefined: it was not read. */
+  /** Returns the child of `folder` that is `key` or contains it, or undefined if no such child is loaded. */
   #towards(folder, key) {
     if (folder === this.root && this.limited) {
       const leads = (item) => (item.isFolder ? key.startsWith(item.prefix) : key === item.path);
@@ -176,8 +175,7 @@ export class Tree {
   }
 
   /**
-   * Follows changes of keys.
-   *
+   * Updates the tree after keys were written or deleted.
    * @param {{type: "put" | "delete", key: string}[]} changes
    */
   apply(changes) {
@@ -195,7 +193,7 @@ export class Tree {
     this.#check();
   }
 
-  /** Returns the last folder above a key whose children were read. */
+  /** Returns the deepest folder that contains a key and has loaded children. */
   #closest(key) {
     let folder = this.root;
     for (;;) {
@@ -213,7 +211,7 @@ export class Tree {
     const slash = rest.indexOf("/");
     const name = slash < 0 ? rest : rest.slice(0, slash);
     const known = folder.children.get(name);
-    // Later ones come with their page.
+    // Skip a child that sorts after the loaded pages; a later page will include it.
     if (!known && folder.next !== undefined && `${name}/` > folder.last) return;
     const before = known?.place;
     const child = this.#childOf(folder, name);
@@ -232,7 +230,7 @@ export class Tree {
     this.#prune(child);
   }
 
-  /** Removes an item without a key and children, and then its folder if that is empty, too. */
+  /** Removes an item that is neither a key nor a folder any more, and then any parents that have become empty. */
   #prune(item) {
     const { parent } = item;
     if (!parent || item.isKey || item.isFolder) return;
@@ -243,7 +241,7 @@ export class Tree {
     this.#prune(parent);
   }
 
-  /** Asks whether there are still keys in folders that lost some. */
+  /** Asks the node whether the folders in `maybeEmpty` still have keys, and removes the empty folders. */
   async #check() {
     if (this.checking) return;
     this.checking = true;
@@ -258,7 +256,7 @@ export class Tree {
         this.#prune(folder);
         this.changed();
       } catch {
-        // The node does not respond; the next change of the folder asks again.
+        // Keep the folder if the request fails. The next deletion in it repeats the check.
       }
     }
     this.checking = false;

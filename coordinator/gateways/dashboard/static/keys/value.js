@@ -5,15 +5,14 @@ import { h } from "../lib/dom.js";
 import { isJson, layOut } from "../lib/json.js";
 import { size, visible } from "../lib/text.js";
 
-/** More than this is only shown if the user wants to see it all, as it slows the browser down. */
+/** Longer values are truncated until the user clicks "Show all", because they slow the browser down. */
 const SHOWN_BYTES = 200_000;
 const SHOWN_HEX_BYTES = 16_384;
 
 /** @typedef {"json" | "text" | "hex"} Form */
 
 /**
- * Returns the forms in which a value can be shown; the first one suits it best.
- *
+ * Returns the forms in which a value can be shown, with the most suitable form first.
  * @param {Uint8Array} bytes
  * @returns {Form[]}
  */

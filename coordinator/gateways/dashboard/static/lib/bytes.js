@@ -61,8 +61,7 @@ export function hexLines(bytes, width = 16) {
 }
 
 /**
- * Returns the bytes that hexadecimal digits stand for, whatever white space is between them; null if they are none.
- *
+ * Parses hexadecimal digits into bytes, ignoring white space. Returns null if the text is invalid.
  * @param {string} text
  */
 export function fromHex(text) {

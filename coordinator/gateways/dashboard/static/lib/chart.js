@@ -45,8 +45,8 @@ export class Chart {
   }
 
   /**
-   * @param {Sample[]} samples in the order of their times
-   * @param {{time: number, label: string}[]} marks moments that belong to no line
+   * @param {Sample[]} samples The samples, oldest first.
+   * @param {{time: number, label: string}[]} marks Events, such as elections, to draw as vertical lines.
    */
   draw(samples, marks) {
     this.samples = samples;

@@ -32,7 +32,7 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
     ),
     draw(close),
   );
-  // The rest of a double click that began before the dialog opened is not meant for the dialog.
+  // If a double click opened the dialog, ignore its second click.
   let clicked = false;
   const ignoreStray = (event) => {
     clicked ||= event.detail === 1;
@@ -41,7 +41,7 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
     event.stopImmediatePropagation();
   };
   for (const type of ["mousedown", "click"]) dialog.addEventListener(type, ignoreStray, true);
-  // A click on the area around the dialog is one on the dialog itself.
+  // A click on the backdrop has the dialog element as its target.
   dialog.onmousedown = (event) => {
     if (event.target === dialog && !sticky) close();
   };
@@ -61,17 +61,16 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
  * @property {string} label
  * @property {string} [value]
  * @property {string} [placeholder]
- * @property {boolean} [code] whether it is a name of a key
+ * @property {boolean} [code] Whether to use a monospace font, as for the name of a key.
  * @property {boolean} [checkbox] The value of a checkbox is "yes" if it is checked, and otherwise empty.
  */
 
 /**
- * Asks whether to do something, and for what it needs. Returns the values of the fields; null: don't do it.
- * A question that shows stored data uses `confirmChange` instead.
- *
+ * Asks for confirmation, with optional input fields. Returns the values of the fields, or null if the user cancels. For
+ * a question that shows stored data, use `confirmChange` instead.
  * @param {string} title
  * @param {import("./dom.js").Child} text
- * @param {string} action the label of the button that agrees
+ * @param {string} action The label of the button that confirms.
  * @param {{danger?: boolean, fields?: Field[]}} [options]
  * @returns {Promise<Record<string, string> | null>}
  */
@@ -144,8 +143,7 @@ export async function showForm(title, content, action, options = {}) {
 }
 
 /**
- * Returns the percentage in a field. Throws an error if it holds none.
- *
+ * Parses a typed percentage. Throws an error unless it is a number from 0 to 100.
  * @param {string} text
  */
 export function percentIn(text) {
@@ -155,8 +153,7 @@ export function percentIn(text) {
 }
 
 /**
- * Tells the user what happened, for a few seconds or `until` a promise is settled.
- *
+ * Shows a notice for a few seconds, or until the promise `until` is settled.
  * @param {import("./dom.js").Child} text
  * @param {{failed?: boolean, until?: Promise<unknown>}} [options]
  */

@@ -1,6 +1,6 @@
-/** Which lines differ between two texts, and merging two changes of one text. */
+/** Line diffs and three-way merges of texts. */
 
-/** More differences than this are shown as one: finding the smallest ones takes time that grows with their square. */
+/** With more differences than this, the diff is one large replacement, because a minimal diff takes quadratic time. */
 const DIFFERENCES_MAX = 1000;
 
 /**
@@ -46,7 +46,7 @@ export function edits(a, b) {
   return found;
 }
 
-/** Returns the positions of a longest common subsequence; none if there are too many differences. */
+/** Returns the index pairs of a longest common subsequence, or an empty list if there are too many differences. */
 function common(a, b) {
   const most = Math.min(a.length + b.length, DIFFERENCES_MAX);
   /** The furthest position in `a` on each diagonal, for each number of differences. */
@@ -90,8 +90,7 @@ function retrace(trace, x, y) {
 }
 
 /**
- * Returns all lines of both texts, in order.
- *
+ * Returns the lines of both texts in order, each marked as same, removed or added.
  * @param {string} before
  * @param {string} after
  * @returns {Line[]}
@@ -122,9 +121,8 @@ export function diff(before, after) {
 }
 
 /**
- * Returns a text with the changes that lead to two others; null if both changed the same line, or inserted lines at
- * the same place. `split` and `separator` define other units than lines.
- *
+ * Merges two edited versions of `base`. Returns null if both changed the same line, or inserted lines at the same
+ * place. Pass `split` and `separator` to merge by units other than lines.
  * @param {string} base
  * @param {string} one
  * @param {string} other

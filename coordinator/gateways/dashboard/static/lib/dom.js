@@ -6,10 +6,10 @@
 const SVG = "http://www.w3.org/2000/svg";
 const PROPERTIES = Symbol("properties");
 
-/** Properties that a user or a script may have changed since they were set as attributes. */
+/** These are set as DOM properties, because an attribute may not override what a user or script has changed. */
 const LIVE = new Set(["value", "checked", "selected", "disabled", "open"]);
 
-/** The field that had the focus when the user went to another address. It follows that address until the user types. */
+/** The field that had the focus when the user navigated. Redraws may replace its value until the user types again. */
 let released = /** @type {Element | null} */ (null);
 window.addEventListener("hashchange", (event) => {
   if (event.isTrusted) released = document.activeElement;
@@ -27,9 +27,8 @@ const isBeingEdited = (element) =>
 /**
  * Describes an element.
  *
- * Properties are attributes, besides these: `key` tells siblings apart; `onclick` and the like are functions; `style`
- * is an object; `created` is called with the new element.
- *
+ * Properties become attributes, with these exceptions: `key` identifies the element among its siblings; `onclick` and
+ * the like are event handlers; `style` is an object; `created` is called with the new element.
  * @param {string} tag
  * @param {Record<string, any> | null} [properties]
  * @param {...Child} children
@@ -40,8 +39,8 @@ export function h(tag, properties, ...children) {
 }
 
 /**
- * Makes these the children of an element. A `Node` is used as it is. A field keeps its text while it has the focus.
- *
+ * Updates the children of `parent` to match `children`. A DOM `Node` is inserted unchanged. An input field keeps its
+ * text while it has the focus.
  * @param {Element} parent
  * @param {...Child} children
  */
@@ -63,7 +62,7 @@ export function render(parent, ...children) {
   let next = parent.firstChild;
   for (const child of wanted) {
     const node = fit(parent, child, keyed, next);
-    // Moving a node would take the focus from it, so the nodes before it make way.
+    // Moving a node would make it lose the focus, so remove the nodes before it instead.
     if (node !== next && node.parentNode === parent && node.contains(document.activeElement)) {
       next = removeUntil(next, node);
     }
@@ -83,13 +82,13 @@ function removeUntil(node, end) {
   return node;
 }
 
-/** Returns what tells a node apart from its siblings; undefined: its position. */
+/** Returns the identity of a node among its siblings, or undefined if it is matched by position. */
 function identityOf(node) {
   if (node.nodeType === Node.TEXT_NODE) return undefined;
   return node[PROPERTIES] ? node[PROPERTIES].key : node;
 }
 
-/** Returns the node for a child: an existing one if it fits, else a new one. */
+/** Returns the DOM node for a child. An existing node is updated and reused if it matches. */
 function fit(parent, child, keyed, next) {
   if (child instanceof Node) return child;
   if (typeof child !== "object" || child instanceof Number) {
@@ -119,7 +118,8 @@ function create(parent, tag) {
 function apply(element, properties) {
   const before = element[PROPERTIES];
   if (properties.value !== before.value && isBeingEdited(element)) {
-    // The view may lag behind the keyboard. Its value applies at the first redraw after the field has lost the focus.
+    // Keep the typed text, because the view's value may lag behind the keyboard. The view's value is applied at the
+    // first redraw after the field has lost the focus.
     before.value = element.value;
     properties = { ...properties, value: element.value };
   }
@@ -163,7 +163,7 @@ export function oncePerFrame(draw) {
   };
 }
 
-/** Returns the text of described elements, without that of buttons and of the headings of tables. */
+/** Returns the text content of element descriptions, leaving out buttons and table headers. */
 function textIn(child) {
   if (Array.isArray(child)) return child.map(textIn).join("");
   if (child == null || typeof child === "boolean") return "";
@@ -174,8 +174,7 @@ function textIn(child) {
 const comparable = (text) => text.replace(/\s+/g, "").toLowerCase();
 
 /**
- * Returns whether described elements show a text. Case and white space don't count, as copying may change the latter.
- *
+ * Returns whether element descriptions contain a text. Ignores case, and also white space, which copying may change.
  * @param {Child} content
  * @param {string} text
  */

@@ -4,8 +4,7 @@
 const kinds = [];
 
 /**
- * Returns a map for the editors of one kind. While one has changes, the browser asks before it closes the page.
- *
+ * Returns a map for the editors of one kind. While an editor has changes, the browser asks before closing the page.
  * @returns {Map<string, any>}
  */
 export function newDrafts() {

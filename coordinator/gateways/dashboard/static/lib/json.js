@@ -1,10 +1,10 @@
-/** JSON with its tokens as they were written: large numbers and repeated names stay what they are. */
+/** Parses and formats JSON without rounding large integers. Formatting also keeps duplicate names. */
 
 export const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[-0-9][-+.\w]*|true|false|null|[{}[\],:]/g;
 
 /**
- * Large integers pass through the browser's JSON functions as strings with this prefix, which no data can foresee.
- * `JSON.rawJSON` would do without it, but needs newer browsers than the page does.
+ * Large integers pass through the browser's JSON functions as strings with this prefix. It is random, so that real data
+ * can't collide with it. `JSON.rawJSON` would need no prefix, but not all supported browsers have it.
  */
 const MARK = `integer-${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
 const MARKED = new RegExp(`"${MARK}(-?\\d+)"`, "g");
@@ -69,8 +69,7 @@ export function isJson(text) {
 }
 
 /**
- * Returns why a text is no JSON; empty: it is.
- *
+ * Returns the syntax error in a JSON text, or an empty string if the text is valid.
  * @param {string} text
  */
 export function faultIn(text) {
@@ -132,7 +131,7 @@ export const format = (text) =>
  * @param {string} text
  */
 export function piecesOf(text) {
-  // Valid JSON contains no NUL.
+  // NUL is a safe separator, because valid JSON never contains it.
   const cut = (token) =>
     "{[,".includes(token) ? `${token}\0` : "}]".includes(token) ? `\0${token}` : token;
   return text.replace(TOKEN, cut).split("\0");

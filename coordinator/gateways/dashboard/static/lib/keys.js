@@ -16,8 +16,7 @@ export const keyFromText = (text) => toBinary(toUtf8(text));
 export const textOfKey = (key) => fromUtf8(fromBinary(key));
 
 /**
- * Returns the key in a JSON document, where `name` or `name_base64` holds it.
- *
+ * Returns the key in the field `name` of a JSON document, or in the same field with the suffix `_base64`.
  * @param {Record<string, any>} document
  */
 export function keyIn(document, name = "key") {
@@ -47,8 +46,7 @@ export const keyToUrl = (key) =>
   );
 
 /**
- * Returns the key that a part of a URL stands for, also if somebody typed it without encoding.
- *
+ * Decodes a key from a part of a URL. Characters that were typed without percent-encoding are accepted too.
  * @param {string} part
  */
 export const keyFromUrl = (part) =>
@@ -57,8 +55,7 @@ export const keyFromUrl = (part) =>
   );
 
 /**
- * Returns the folder of a key: all up to the last slash, apart from one at the end.
- *
+ * Returns the folder of a key, which ends at the key's last slash. A trailing slash does not count.
  * @param {string} key
  */
 export const folderOf = (key) => key.slice(0, key.lastIndexOf("/", key.length - 2) + 1);

@@ -1,4 +1,4 @@
-/** A value that tells others when it changes. */
+/** A value that notifies listeners when it changes. */
 
 /** @template T */
 export class Observable {
@@ -17,8 +17,7 @@ export class Observable {
   }
 
   /**
-   * Calls a function now and after each change. Returns a function that ends this.
-   *
+   * Calls `listener` now and after each change. Returns a function that unsubscribes it.
    * @param {(value: T) => void} listener
    */
   follow(listener) {

@@ -1,6 +1,6 @@
 /**
- * Masks what looks like a secret, so that it is not seen on a shared screen. This is a guess by names and shapes, and no
- * protection: the page gets all that the user may read.
+ * Masks values that look like secrets, so that they are not seen on a shared screen. This is a heuristic based on names
+ * and formats, not access control: the page still receives everything that the user may read.
  */
 
 import { fromUtf8, toUtf8 } from "./bytes.js";
@@ -10,22 +10,22 @@ import { Observable } from "./observable.js";
 
 export const MASK = "••••••••";
 
-/** How the name of a secret ends, so that `token_ttl` is none. */
+/** The words that mark a secret. They count only at the end of a name, so `token_ttl` is not a secret. */
 const WORD = String.raw`(?:pass(?:word|wd|phrase)|(?<![a-z])pass|pwd|secret|token|credential|authorization|(?:api|private|access|secret|signing|encryption|license)[-_.]?key(?:[-_]?base)?)s?`;
-/** In a path, also what is below such a name. */
+/** Matches the name of a secret, and any path below such a name. */
 const NAME = new RegExp(`${WORD}(?:$|[/.[])`, "i");
-/** A name in YAML, TOML, properties or JSON, with the beginning of its value. */
+/** Matches the name of a secret in YAML, TOML, properties or JSON, up to the start of its value. */
 const ASSIGNMENT = new RegExp(String.raw`${WORD}["']?[ \t]{0,40}[:=](?!//)[ \t]*`, "i");
 /** Passwords in URLs, and tokens that well-known services issue. */
 const SHAPES =
   /(?<=:\/\/[^\s:/@]{0,100}:)(?!\$\{)[^\s/@"]{1,200}(?=@)|\b(?:AKIA[0-9A-Z]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{10,}|eyJ[\w-]{8,200}\.[\w.-]{20,})/g;
 const PRIVATE_KEY = /-----BEGIN [A-Z ]{0,30}PRIVATE KEY-----/;
-/** Nothing, a switch, or a placeholder without a default. */
+/** Matches values that need no mask: empty values, booleans, null, and placeholders without a default. */
 const HARMLESS = /^["']?(?:|true|false|null|\$\{[\w.-]+\})["']?,?$/i;
-/** The value follows in further lines. */
+/** Matches the start of a value that continues on the following lines. */
 const OPENING = /^(?:[|>][-+\d]{0,2}|[{[]|)$/;
 
-/** Whether the user has asked to see secrets. That ends when the address changes. */
+/** Whether the user has asked to see secrets. It is reset when the URL changes. */
 export const revealed = new Observable(false);
 window.addEventListener("hashchange", () => revealed.set(false));
 
@@ -38,8 +38,7 @@ window.addEventListener("hashchange", () => revealed.set(false));
 export const looksSecret = (name, text) => mask(name, text) !== text;
 
 /**
- * Returns a value as it is shown, with the same number of lines.
- *
+ * Returns a value with its secrets masked, unless the user has revealed them. The number of lines stays the same.
  * @param {string} name
  * @param {string} text
  */
@@ -69,8 +68,7 @@ export function maskedBytes(name, bytes) {
 }
 
 /**
- * Returns a function that calls `show` only once while secrets are masked, and once while they are not.
- *
+ * Returns a function that caches the result of `show`, separately for masked and for revealed secrets.
  * @template T
  * @param {() => T} show
  */
@@ -89,14 +87,14 @@ export const secretsButton = () =>
   );
 
 function mask(name, text) {
-  // The name of an application or a flag says nothing about its values.
+  // Ignore the names of applications, flags and services, which don't indicate that a value is secret.
   const own = name.replace(/^\/config\/[^/]*|^\/(?:flags|services)\/.*/s, "");
   if (NAME.test(own)) return HARMLESS.test(text) ? text : text.replace(/[^\r\n]+/g, MASK);
   const isDocument = /^\s*[{[]/.test(text) && isJson(text);
   return (isDocument ? maskJson(text) : maskLines(text)).replace(SHAPES, MASK);
 }
 
-/** Returns JSON that is still valid. */
+/** Masks the secrets in a JSON text, and keeps it valid JSON. */
 function maskJson(text) {
   /** For each open object and list, whether it is a secret as a whole. */
   const within = [false];
@@ -115,7 +113,7 @@ function maskJson(text) {
       return token;
     }
     if (secret) return HARMLESS.test(token) ? token : `"${MASK}"`;
-    // Such as a connection string, or the next version of a document.
+    // A string may itself contain secrets, for example a connection string or the next version of a document.
     const inner = token.startsWith('"') ? JSON.parse(token) : "";
     const hidden = maskLines(inner);
     return hidden === inner ? token : JSON.stringify(hidden);

@@ -1,4 +1,4 @@
-/** Tables whose rows become cards where there is little room, and lists of named values. */
+/** Tables whose rows become cards on narrow screens, and lists of named values. */
 
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
@@ -9,10 +9,10 @@ import { inLine } from "./text.js";
  * @typedef {object} Column
  * @property {string} title
  * @property {(row: any) => Child} cell
- * @property {"number" | "short" | "rest" | "minor" | "buttons"} [kind] `short`: its content is never wrapped; `rest`:
- *   it is cut to one line; `minor`: a narrow table leaves it out
- * @property {string} [order] the name of the order by this column
- * @property {boolean} [descending] whether that order begins with the highest value
+ * @property {"number" | "short" | "rest" | "minor" | "buttons"} [kind] A `short` column is never wrapped, a `rest`
+ *   column is truncated to one line, and a `minor` column is hidden in a narrow table.
+ * @property {string} [order] The name of the sort order that a click on the header selects.
+ * @property {boolean} [descending] Whether that sort order begins with the highest value.
  *
  * @typedef {{by: string, reversed: boolean, sortBy: (order: string, reversed: boolean) => void}} Sorting
  */
@@ -27,7 +27,7 @@ const isNothing = (content) =>
  * @param {any[]} rows
  * @param {(row: any, index: number) => unknown} keyOf
  * @param {Column[]} columns
- * @param {Sorting} [sorting] the order that the rows have
+ * @param {Sorting} [sorting] The order in which the rows are already sorted.
  */
 export function table(label, rows, keyOf, columns, sorting) {
   const cells = rows.map((row) => columns.map(({ cell }) => cell(row)));
@@ -87,8 +87,7 @@ export function table(label, rows, keyOf, columns, sorting) {
 }
 
 /**
- * Returns named values; those without content are left out.
- *
+ * Returns a definition list of names and values, leaving out the empty values.
  * @param {[Child, Child][]} pairs
  */
 export const properties = (pairs) =>
@@ -101,8 +100,7 @@ export const properties = (pairs) =>
   );
 
 /**
- * Returns a mapping of users' texts.
- *
+ * Returns a definition list of user-supplied names and values.
  * @param {Record<string, string>} mapping
  */
 export const mappingOf = (mapping) =>
@@ -120,16 +118,14 @@ export const part = (title, ...content) =>
   h("section", { key: title, class: "part" }, h("h2", null, title), content);
 
 /**
- * Returns the beginning of a user's text, for a cell.
- *
+ * Returns a user-supplied text, truncated to fit a table cell.
  * @param {string} text
  */
 export const clipped = (text, length = 120) =>
   text.length > length ? [inLine(text.slice(0, length).toWellFormed()), "…"] : inLine(text);
 
 /**
- * Returns the beginning of a mapping of users' texts, for a cell.
- *
+ * Returns user-supplied `name=value` pairs, truncated to fit a table cell.
  * @param {Record<string, string>} mapping
  */
 export const clippedPairs = (mapping) =>
@@ -140,8 +136,7 @@ export const clippedPairs = (mapping) =>
   );
 
 /**
- * Returns a second line for a cell; nothing without content.
- *
+ * Returns a second line for a table cell, or false if the content is empty.
  * @param {...Child} content
  */
 export const below = (...content) => !isNothing(content) && h("small", null, content);

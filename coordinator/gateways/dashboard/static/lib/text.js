@@ -1,11 +1,11 @@
-/** Text for people: values as they are, characters that can't be seen, numbers and times. */
+/** Formats values, invisible characters, numbers and times for display. */
 
 import { h } from "./dom.js";
 import { textOfKey } from "./keys.js";
 
 /**
- * Characters that are invisible or change how others appear: controls, bidirectional formatting, spaces without width,
- * line separators, and tags. Tabs and line ends are left to the lines of a value.
+ * Matches characters that are invisible or change how others appear: controls, bidirectional formatting, zero-width
+ * spaces, line separators and tags. Tabs and line feeds are excluded, because multi-line values show them normally.
  */
 const HIDDEN =
   /[\0-\x08\x0b-\x1f\x7f-\x9f\u00ad\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f\u2028-\u202e\u2060-\u206f\u3164\ufeff\uffa0\ufff0-\uffff\u{e0000}-\u{e0fff}]/gu;
@@ -73,21 +73,19 @@ export function visible(text, hidden = HIDDEN) {
  */
 export const hiddenIn = (text) => [...new Set(text.match(HIDDEN) ?? [])].map(mark);
 
-/** Within one line, line ends are marked, too. */
+/** Like `HIDDEN`, but also matches tabs and line feeds. */
 const HIDDEN_IN_PART = new RegExp(`${HIDDEN.source}|[\\t\\n]`, "gu");
-/** And so are spaces at its ends. */
+/** Like `HIDDEN_IN_PART`, but also matches a leading or trailing space. */
 const HIDDEN_IN_LINE = new RegExp(`${HIDDEN_IN_PART.source}|^ | $`, "gu");
 
 /**
- * Returns text for one line.
- *
+ * Returns text for a single line, with marks for invisible characters, line breaks and a space at either end.
  * @param {string} text
  */
 export const inLine = (text) => visible(text, HIDDEN_IN_LINE);
 
 /**
- * Returns text for a part of a line.
- *
+ * Works like `inLine` for a part of a line, so spaces at the ends are not marked.
  * @param {string} text
  */
 export const inPart = (text) => visible(text, HIDDEN_IN_PART);
@@ -156,8 +154,7 @@ const day = (date) =>
     .join("-");
 
 /**
- * Returns when something happened: the time today, or the day before it.
- *
+ * Returns a timestamp for display. The date is left out if it is today.
  * @param {string | undefined} time
  */
 export function when(time) {

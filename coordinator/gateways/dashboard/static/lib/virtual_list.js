@@ -1,13 +1,13 @@
-/** A list of any length, of which only the rows in sight are part of the page. All rows have the same height. */
+/** A list of any length that keeps only the visible rows in the DOM. All rows have the same height. */
 
 import { render } from "./dom.js";
 
-/** Rows beyond each end, so that fast scrolling shows no gaps. */
+/** The number of extra rows drawn above and below the visible rows, so that fast scrolling shows no gaps. */
 const SPARE = 12;
 
 export class VirtualList {
   /**
-   * @param {HTMLElement} element scrolls; its CSS variable `--row` is the height of a row in pixels
+   * @param {HTMLElement} element The scroll container. Its CSS variable `--row` is the row height in pixels.
    * @param {(index: number) => import("./dom.js").Description} row
    * @param {(first: number, end: number) => void} [seen] called with the rows that were drawn
    */
@@ -64,7 +64,7 @@ export class VirtualList {
   reveal(index) {
     const { rowHeight: height, element } = this;
     const top = index * height;
-    // The space has its new height only when it is drawn.
+    // Set the full height first, because the browser can't scroll beyond the old height.
     this.space.style.height = `${this.count * height}px`;
     if (top < element.scrollTop) element.scrollTop = top;
     else if (top + height > element.scrollTop + element.clientHeight) {

@@ -1,4 +1,4 @@
-/** The user of this page and its rights. The node enforces them; the page only shows them before somebody tries. */
+/** The current user and that user's rights. The node enforces them; the page uses them only to decide what to offer. */
 
 import { keyIn } from "../lib/keys.js";
 import { Observable } from "../lib/observable.js";
@@ -6,11 +6,11 @@ import { change, read } from "./api.js";
 import { credentials, noteUser } from "./credentials.js";
 
 /**
- * @typedef {{start: string, end: string | null}} Range all keys from start to before end
+ * @typedef {{start: string, end: string | null}} Range A range of keys. `end` is exclusive; null means no end.
  * @typedef {{user: string | null, enabled: boolean, root: boolean, mayRead: Range[], mayWrite: Range[]}} Account
  */
 
-/** @type {Observable<Account | null>} null: not known yet */
+/** @type {Observable<Account | null>} The value is null until the node has identified the user. */
 export const account = new Observable(/** @type {Account | null} */ (null));
 
 const rangesOf = (documents) =>
@@ -40,7 +40,7 @@ export async function identify() {
 let renewing = /** @type {Promise<void> | null} */ (null);
 
 credentials.renew = async () => {
-  // The page begins by asking; until then, there is nothing to renew.
+  // There is nothing to renew until the first `identify` has finished.
   if (!account.value) return;
   renewing ??= identify()
     .catch(() => {})
@@ -55,15 +55,14 @@ credentials.renew = async () => {
 export async function logIn(user, password) {
   credentials.keep("");
   const { token } = await change("POST", "/login", { user, password }, {}, { readOnly: true });
-  // This comes first, so that no page of another user can send the new token.
+  // Record the user before storing the token, so that no tab of another user can send the new token.
   noteUser(user);
   credentials.keep(token);
   await identify();
 }
 
 /**
- * Returns the first key after all those with a prefix; null: there is none.
- *
+ * Returns the exclusive end of the range of keys with a prefix, or null if the range has no end.
  * @param {string} prefix
  */
 export function endOf(prefix) {
@@ -94,7 +93,7 @@ function overlap(ranges, prefix) {
   );
 }
 
-/** Whether the user may do everything, as everybody may while authentication is off. */
+/** Returns whether the user may do everything. While authentication is off, that is true for everybody. */
 export const isRoot = () => account.value?.root ?? false;
 
 /** @param {string} key */
@@ -116,8 +115,7 @@ export const mayWriteAll = (prefix) => cover(account.value?.mayWrite ?? [], pref
 export const mayReadAll = (prefix) => cover(account.value?.mayRead ?? [], prefix, endOf(prefix));
 
 /**
- * Returns the ranges of keys below a prefix that the user may read, for those who may not read all of them.
- *
+ * Returns the readable key ranges below a prefix, for a user who may not read the whole prefix.
  * @param {string} prefix
  */
 export const readableBelow = (prefix) =>

@@ -19,27 +19,27 @@ const PENDING_MS = 1000;
 /** Why a request failed. */
 export class Failure extends Error {
   /**
-   * @param {number} status 0: there was no response
+   * @param {number} status The HTTP status, or 0 if there was no response.
    * @param {{error?: string, code?: string, reason?: string, details?: Record<string, string>}} problem
    */
   constructor(status, problem) {
     super(problem.error ?? "The node doesn't respond.");
     this.status = status;
-    /** The whole document. */
+    /** The whole JSON body of the error response. */
     this.problem = problem;
     this.reason = problem.reason ?? problem.code ?? "";
     this.details = problem.details ?? {};
   }
 
-  /** Whether the events since the last one are gone, or the cluster was restored: what is shown must be read again. */
+  /** Whether the requested revision was compacted or lost in a restore, so that the view must read its data again. */
   get isGap() {
     return this.reason === "COMPACTED" || this.reason === "FUTURE_REVISION";
   }
 }
 
-/** What responses show about the node, besides their content. */
+/** Callbacks that report what responses reveal about the node's state. */
 export const signs = {
-  /** Called for a response with the last known state of a node without a majority. */
+  /** Called when a response is marked as stale, which means that it has only the node's last known state. */
   stale: () => {},
 };
 
@@ -47,7 +47,8 @@ export const signs = {
  * Returns the URL of an endpoint. Parameters that are null or undefined are left out.
  *
  * @param {string} path
- * @param {Record<string, string | number | boolean | null | undefined>} [parameters] already encoded if they are text
+ * @param {Record<string, string | number | boolean | null | undefined>} [parameters] Strings must already be percent-
+ *   encoded.
  */
 export function urlOf(path, parameters = {}) {
   const query = Object.entries(parameters)
@@ -71,9 +72,9 @@ function reportIfSlow(request) {
 }
 
 /**
- * Returns the response to a request, whose method `json` keeps large integers exact. Throws a Failure if it is an error.
- *
- * @param {string} url from `urlOf`
+ * Sends a request, and returns the response, whose method `json` keeps large integers exact. Throws a Failure if there
+ * is no response or its status is an error.
+ * @param {string} url The result of `urlOf`.
  * @param {Omit<RequestInit, "headers"> & Options & {renewed?: boolean}} [options]
  * @returns {Promise<Response>}
  */
@@ -109,7 +110,7 @@ export async function send(url, options = {}) {
   // The user's rights may have changed.
   if (problem.reason === "PERMISSION_DENIED") credentials.renew();
   if (problem.reason === "PAGE_TOKEN" && !options.renewed) {
-    // It is another one since users were turned on.
+    // The page token changes when authentication is turned on, so fetch it again and retry once.
     await credentials.renew();
     return send(url, { ...options, renewed: true });
   }
@@ -117,8 +118,7 @@ export async function send(url, options = {}) {
 }
 
 /**
- * Returns a JSON document.
- *
+ * Sends a GET request, and returns the parsed JSON response.
  * @param {string} path
  * @param {Parameters<typeof urlOf>[1]} [parameters]
  * @param {AbortSignal} [signal]
@@ -128,8 +128,7 @@ export const read = async (path, parameters, signal) =>
   (await send(urlOf(path, parameters), { signal })).json().then(noteServiceNames);
 
 /**
- * Sends a JSON document, and returns the one in the response.
- *
+ * Sends a JSON document, and returns the parsed JSON response.
  * @param {string} method
  * @param {string} path
  * @param {unknown} [document]

@@ -1,13 +1,13 @@
-/** Whether the node that served this page responds and is part of a majority, and which other members respond if not. */
+/** Tracks whether the node that served this page responds and is up to date. If not, looks for reachable members. */
 
 import { Observable } from "../lib/observable.js";
 import { read, signs } from "./api.js";
 import { hasFewConnections } from "./slots.js";
 
-/** How often the node is asked about the cluster, and how long it may take. */
+/** The interval and the timeout of the requests for the cluster's status. */
 const CHECK_MS = 2000;
 const CHECK_MS_MAX = 8000;
-/** The connection is reported as lost only after this long, so that a quick restart goes unmentioned. */
+/** The connection is reported as lost only after this delay, so that a quick restart shows no banner. */
 const LOST_AFTER_MS = 700;
 const ANSWER_MS = 1500;
 const QUEUED =
@@ -16,12 +16,13 @@ const QUEUED =
 /**
  * @typedef {{name: string, address: string, role: string, connected: boolean}} Member
  * @typedef {object} Connection
- * @property {"connecting" | "live" | "stale" | "lost"} state `stale`: the node responds, but is not current
- * @property {Date | null} since when what the page shows was last known to be current; null: before the node started
- * @property {string} node its name
- * @property {any} cluster what it last said about the cluster; null: nothing yet
- * @property {string} interruption why a view gets no changes although the node responds; empty: it does
- * @property {Member[]} reachable others that respond to this browser, while this node is of little use
+ * @property {"connecting" | "live" | "stale" | "lost"} state A `stale` node responds, but is not up to date.
+ * @property {Date | null} since When the data was last known to be up to date, or null if that was before the node
+ *   started.
+ * @property {string} node The name of the node.
+ * @property {any} cluster The node's last response about the cluster, or null before the first response.
+ * @property {string} interruption Why a view gets no changes although the node responds. It is normally empty.
+ * @property {Member[]} reachable The other members that this browser can reach while the state is `stale` or `lost`.
  */
 
 class ConnectionState extends Observable {
@@ -42,7 +43,7 @@ class ConnectionState extends Observable {
     this.checking = /** @type {Promise<void> | null} */ (null);
   }
 
-  /** Keeps the state current from now on. Returns when it is known. */
+  /** Starts polling the node. Returns a promise that resolves after the first check. */
   start() {
     const check = () => document.hidden || this.check();
     setInterval(check, CHECK_MS);
@@ -82,13 +83,13 @@ class ConnectionState extends Observable {
     const ageS = outage ? outage.age_s : 0;
     const state = outage ? "stale" : "live";
     const same = state === this.value.state;
-    // That explains why they failed.
+    // The lost connection explains why the streams failed, so forget their errors.
     if (this.value.state === "lost") this.interrupted.clear();
     const since = ageS === null ? null : new Date(Date.now() - ageS * 1000);
     this.set({
       ...this.value,
       state,
-      // Computed again, the time would flicker by a second.
+      // Keep the earlier time during an outage, because a recomputed time would flicker by a second.
       since: outage && same && isClose(since, this.value.since) ? this.value.since : since,
       node: cluster.node.name,
       cluster,
@@ -108,8 +109,7 @@ class ConnectionState extends Observable {
   }
 
   /**
-   * Notes why the node does not serve a stream at the moment; empty: it does again, or it is not needed any more.
-   *
+   * Records why a stream is interrupted. An empty `reason` means that the stream works again or was closed.
    * @param {unknown} stream
    * @param {string} reason
    */
@@ -129,7 +129,10 @@ class ConnectionState extends Observable {
     }, LOST_AFTER_MS);
   }
 
-  /** Finds out which other members this browser can reach; of a node without a leader, only those that it misses. */
+  /**
+   * Finds out which other members this browser can reach. If the node responds but has no leader, only the members that
+   * it is not connected to are tried.
+   */
   async #search() {
     const { state, node, cluster } = this.value;
     const all = state === "lost" || cluster?.leader;
@@ -144,7 +147,10 @@ class ConnectionState extends Observable {
 
 const isClose = (one, other) => one && other && Math.abs(one - other) < CHECK_MS;
 
-/** Browsers send requests without credentials over other connections, so these don't wait behind the rest. */
+/**
+ * Returns whether the node responds to a request that bypasses the browser's queue of HTTP/1 requests. The request
+ * omits credentials, because browsers use separate connections for such requests.
+ */
 const respondsBesideQueue = async () =>
   hasFewConnections &&
   fetch("/livez", {
@@ -159,10 +165,10 @@ const respondsBesideQueue = async () =>
 /** @param {string} address */
 async function isReachable(address) {
   try {
-    // The response of another site is hidden from this page, but not that there is one.
+    // The page can't read a cross-origin response, but it can tell that a response arrived.
     await fetch(`${location.protocol}//${address}/livez`, {
       mode: "no-cors",
-      // Else the browser shows no client certificate.
+      // Without this option, the browser presents no client certificate.
       credentials: "include",
       cache: "no-store",
       signal: AbortSignal.timeout(ANSWER_MS),
@@ -175,7 +181,7 @@ async function isReachable(address) {
 
 export const connection = new ConnectionState();
 
-/** Returns why nothing can be changed at the moment; empty: it can. */
+/** Returns why nothing can be changed at the moment, or an empty string if changes are possible. */
 export const hindrance = () =>
   ({
     stale: "Nothing can be changed while the node is outdated.",

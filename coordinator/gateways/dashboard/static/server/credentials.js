@@ -1,8 +1,8 @@
 /**
  * The login, which all tabs share through `localStorage`.
  *
- * A page serves only one user. After a logout or a change of user, it loads itself anew, so no module has to clear its
- * own data. A token that merely expires does not end the page, so that the same user keeps unsaved changes.
+ * A page serves only one user. It reloads after a logout or a change of user, so no module has to clear its own data.
+ * An expired token causes no reload, so that a user who logs in again keeps unsaved changes.
  */
 
 import { render } from "../lib/dom.js";
@@ -20,13 +20,13 @@ let owner = /** @type {string | null} */ (null);
 let ended = false;
 
 export const credentials = {
-  /** Proof of who the user is. It is empty if nobody is logged in. */
+  /** The user's bearer token. It is empty if nobody is logged in. */
   get token() {
     return localStorage.getItem(TOKEN) ?? "";
   },
-  /** Proof that a change comes from this page, and not from that of another site. */
+  /** The CSRF token, which proves that a request comes from this page and not from another site. */
   page: "",
-  /** Asks the node again who the user is, and for the proof that it expects. */
+  /** Fetches the user's identity and the CSRF token again. account.js sets this function. */
   renew: async () => {},
 
   /** @param {string} token */
@@ -37,8 +37,7 @@ export const credentials = {
 };
 
 /**
- * Records who uses this browser now, which ends the pages of any other user.
- *
+ * Records who uses this browser now, which makes the tabs of any other user reload.
  * @param {string} user
  */
 export function noteUser(user) {
@@ -61,11 +60,11 @@ export function endIfUserLeft() {
   if (ended || (!replaced && lastLogout === localStorage.getItem(LOGOUT))) return ended;
   ended = true;
   discardDrafts();
-  // The node may be slow to send the new page.
+  // Clear the page at once, because the reload may be slow.
   render(document.body, "The login has ended. Loading …");
-  // The rest of the address names what the user has opened or typed.
+  // Keep only the view in the URL, because the rest reveals what the user has opened or typed.
   history.replaceState(null, "", linkTo(currentRoute().view));
-  // A step in the browser's history would cancel the reload.
+  // Going back or forward in the browser's history would cancel the reload, so start it again in that case.
   window.addEventListener("hashchange", () => location.reload());
   location.reload();
   return true;
@@ -76,7 +75,7 @@ const catchUp = () => endIfUserLeft() || credentials.renew();
 window.addEventListener("storage", ({ key }) => {
   if (key === null || [TOKEN, USER, LOGOUT].includes(key)) catchUp();
 });
-// A page may miss those events while it is frozen, or in the back-forward cache.
+// A page may miss storage events while it is frozen or in the back-forward cache, so check when it returns.
 window.addEventListener("pageshow", ({ persisted }) => persisted && catchUp());
 document.addEventListener("resume", catchUp);
 document.addEventListener("visibilitychange", endIfUserLeft);

@@ -1,4 +1,4 @@
-/** The names of services for people. Links and requests keep the portable ones, which may be a hash. */
+/** The display names of services. Links and requests use the portable name instead, which may be a hash. */
 
 /** @type {Map<string, string>} */
 const names = new Map();
@@ -12,15 +12,13 @@ export function noteServiceNames(response) {
 }
 
 /**
- * Returns the name with which a service was registered, if a response has told it.
- *
+ * Returns the name with which a service was registered, or the portable name if no response has included it.
  * @param {string} portable
  */
 export const serviceName = (portable) => names.get(portable) ?? portable;
 
 /**
- * Returns the portable name for one that `serviceName` has returned; any other name as it is.
- *
+ * Returns the portable name for a display name. An unknown name is returned unchanged.
  * @param {string} name
  */
 export const portableName = (name) => [...names].find(([, each]) => each === name)?.[0] ?? name;

@@ -23,7 +23,7 @@ const leases = () =>
   });
 
 export class Slot {
-  /** @param {boolean} urgent it may take the slot of a stream that is not */
+  /** @param {boolean} urgent Whether the stream may take the slot of a stream that is not urgent. */
   constructor(urgent) {
     this.owner = Math.random();
     this.urgent = urgent;

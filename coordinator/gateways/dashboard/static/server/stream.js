@@ -8,34 +8,34 @@ import { Failure, send } from "./api.js";
 import { connection } from "./connection.js";
 import { Slot } from "./slots.js";
 
-/** After a failure; then twice as long each time, up to the maximum. */
+/** The delay before reconnecting. It doubles with each failure, up to `PAUSE_MS_MAX`. */
 const PAUSE_MS = 250;
 const PAUSE_MS_MAX = 3000;
-/** The node sends something every 15 seconds. */
+/** A stream that is silent for this long reconnects. A working node sends something every 15 seconds. */
 const SILENCE_MS_MAX = 40_000;
 /** How long a page in the background keeps its connection. */
 const BACKGROUND_MS = 15_000;
-/** A stream without a slot stays connected for one turn, and then pauses. */
+/** A stream without a slot (see slots.js) stays connected for `TURN_MS`, and then pauses for about `TURN_PAUSE_MS`. */
 const TURN_MS = 300;
 const TURN_PAUSE_MS = 2000;
 const NO_SLOT =
   "Too many pages of this browser listen at this node. Stop listening in one of them.";
 
-/** Whether it is no use to try again: all errors of the request but "too slow" and "too many". */
+/** Returns whether a retry is pointless, which holds for all 4xx statuses except timeouts and rate limits. */
 const isFinal = (status) => status >= 400 && status < 500 && status !== 408 && status !== 429;
 
 /** @typedef {{kind: string, data: any, id: string}} Event */
 
 export class Stream {
   /**
-   * @param {string} url from `urlOf`
+   * @param {string} url The result of `urlOf`.
    * @param {(event: Event) => void} receive
    * @param {(failure: Failure) => void} refused called once if the node refuses the request; then the stream is closed
    * @param {object} [options]
    * @param {number} [options.silenceMs]
-   * @param {"resume" | "restart" | "fail" | "stay"} [options.withoutSlot] what it does while others have all slots:
-   *   take turns that resume after the last event, or that restart at the present; fail, as a pause would lose events;
-   *   or stay connected, as it ends soon
+   * @param {"resume" | "restart" | "fail" | "stay"} [options.withoutSlot] The behaviour while no slot is free.
+   *   `resume` connects at intervals and continues after the last event; `restart` does so from the present instead.
+   *   `fail` gives up, for streams that would lose events in a pause. `stay` stays connected, for short streams.
    */
   constructor(url, receive, refused, { silenceMs = SILENCE_MS_MAX, withoutSlot = "resume" } = {}) {
     this.url = url;
@@ -113,7 +113,7 @@ export class Stream {
         continue;
       }
       connection.lose();
-      // One failure is usual, when a node restarts.
+      // Report only repeated failures, because a single failure is normal when a node restarts.
       if (pauseMs > 2 * PAUSE_MS) connection.interrupt(this, reason);
       await this.#pause(pauseMs);
       pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
@@ -142,7 +142,7 @@ export class Stream {
       let rest = "";
       const endTurn = () => {
         if (this.withoutSlot === "stay" || this.slot.hold()) return;
-        // Otherwise a large revision would begin again in each turn.
+        // Disconnect only between revisions. Otherwise, a large revision would start over in each turn.
         if (!rest && !this.partial) this.attempt.abort(NO_SLOT);
       };
       for (;;) {
@@ -173,7 +173,7 @@ export class Stream {
     if (fields.id) this.lastId = fields.id;
     if (!fields.data || this.closed) return;
     const data = parse(fields.data);
-    // The response to the next attempt says whether it is final, and whether the user must log in again.
+    // Reconnect: the next response's status shows whether the failure is permanent or needs a new login.
     if (fields.event === "failed") throw new Failure(0, data);
     this.partial = !!data.partial;
     this.receive({ kind: fields.event, data, id: fields.id });

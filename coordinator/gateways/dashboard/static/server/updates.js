@@ -1,24 +1,25 @@
-/** Tells a view when keys have changed from which its data is made, so that it reads the data again. */
+/** Notifies a view when the keys behind its data have changed, so that the view reads the data again. */
 
 import { keyIn } from "../lib/keys.js";
 import { mayReadSome } from "./account.js";
 import { urlOf } from "./api.js";
 import { Stream } from "./stream.js";
 
-/** Keys often change together, for example while a program starts. */
+/** The minimum time to collect changes. Keys often change in bursts, for example while a program starts. */
 const SETTLE_MS = 250;
 const POLL_MS = 5000;
 
 /**
  * @typedef {object} Changes
- * @property {Set<string>} keys those that have changed
- * @property {number} unknown any key may have changed up to this revision
+ * @property {Set<string>} keys The keys that are known to have changed.
+ * @property {number} unknown Up to this revision, any other key may have changed too.
  */
 
 export class Updates {
   /**
-   * @param {(changes: Changes) => unknown} notice called soon after changes; the longer it takes, the less often
-   * @param {{prefix?: string, pollMs?: number}} options `prefix`: that of the keys; none: calls regularly
+   * @param {(changes: Changes) => unknown} notice Called soon after changes. A slow callback is called less often.
+   * @param {{prefix?: string, pollMs?: number}} options `prefix` selects the keys to watch. Without it, `notice` is
+   *   called every `pollMs`.
    */
   constructor(notice, { prefix, pollMs = POLL_MS }) {
     this.notice = notice;
@@ -47,7 +48,8 @@ export class Updates {
         this.changes = { keys: new Set(), unknown: 0 };
         const began = performance.now();
         await this.notice(changes);
-        // A large catalog changes all the time, and one page must not keep its node busy.
+        // Wait longer after a slow reload: a large catalog changes all the time, and one page must not keep its node
+        // busy.
         this.settleMs = Math.min(Math.max(SETTLE_MS, 4 * (performance.now() - began)), POLL_MS);
       }, this.settleMs);
     };

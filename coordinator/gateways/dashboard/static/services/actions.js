@@ -1,4 +1,4 @@
-/** What an operator does with an instance: drain it, start or end its maintenance, remove it. */
+/** The buttons that drain an instance, start or end its maintenance, and remove it. */
 
 import { caution, confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";

@@ -1,4 +1,6 @@
-/** Services that are dead or down: why, whom that affects, and the button to dismiss a dead one. */
+/**
+ * Shows the services that are dead or down, with the cause, the affected callers, and a button to dismiss dead ones.
+ */
 
 import { confirmChange, outdated } from "../confirm.js";
 import { changeButton } from "../controls.js";
@@ -19,7 +21,10 @@ const REFRESH_MS = 2000;
 const SHOWN_MAX = 5;
 const CALLERS_MAX = 6;
 
-/** Returns them as `failed`: by name, each with its `health`, the dead ones first. See `secondary` for `missing`. */
+/**
+ * Reads the dead and down services. In the result, `failed` maps names to services with their `health`, dead services
+ * first. See `secondary` for `missing`.
+ */
 export async function readFailed() {
   const {
     dead = [],
@@ -34,7 +39,7 @@ export async function readFailed() {
   return { failed, missing };
 }
 
-/** Returns the name of the caller in a dependency. Only those of services, which are portable, have no space. */
+/** Returns the name of the caller in a dependency. The name contains a space unless the caller is a service. */
 export const callerOf = ({ caller, user }) => caller || (user ? `user ${user}` : "other programs");
 
 function reasonOf(service) {
@@ -43,11 +48,11 @@ function reasonOf(service) {
   return [" lost all its instances ", ago(service.time), `. ${which} ${causeOf(service)}.`];
 }
 
-/** Keeps the list current while a view is open. */
+/** Keeps the list of failed services up to date while a view is open. */
 export class FailedServices {
   /**
    * @param {() => unknown} changed
-   * @param {{callers?: boolean}} options `callers`: also find out who uses them, for which all nodes are asked
+   * @param {{callers?: boolean}} options With `callers`, all nodes are also asked who uses the failed services.
    */
   constructor(changed, { callers = false } = {}) {
     this.changed = changed;
@@ -58,7 +63,7 @@ export class FailedServices {
     this.dependencies = [];
     this.askAt = callers && mayWriteSome("/services/") ? 0 : Infinity;
     this.loads = { begun: 0, shown: 0 };
-    // A dismissal changes no key that a team may watch.
+    // Poll, because dismissing a service changes no key that an ordinary user may watch.
     this.updates = new Updates(() => this.load(), { pollMs: REFRESH_MS });
     this.load();
   }
@@ -68,7 +73,7 @@ export class FailedServices {
     this.changed = () => {};
   }
 
-  /** If the request fails, the last list stays. */
+  /** Reads the list again. If the request fails, the previous list is kept. */
   async load() {
     const mine = ++this.loads.begun;
     const { failed, missing } = await readFailed();
@@ -87,7 +92,7 @@ export class FailedServices {
     this.changed();
   }
 
-  /** Returns the first of them, for the top of a page. */
+  /** Returns a list of up to `SHOWN_MAX` failed services, for the top of a page. */
   panel() {
     const more = this.all.size - SHOWN_MAX;
     return (
@@ -102,7 +107,7 @@ export class FailedServices {
     );
   }
 
-  /** Returns the same for one service, if it is dead. */
+  /** Returns a list like `panel` with only one service, or false if that service is not dead. */
   notice(name) {
     const found = this.all.get(name);
     return (

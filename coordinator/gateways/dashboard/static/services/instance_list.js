@@ -1,4 +1,4 @@
-/** The instances of a service with their filters, and those that were removed. */
+/** The filterable list of a service's instances, and the list of its recently removed instances. */
 
 import { h } from "../lib/dom.js";
 import { below, clipped, part, table } from "../lib/table.js";
@@ -25,7 +25,7 @@ export function readInstances(service, listing) {
     ...listing.query(...FILTERS),
     attention_first: true,
     limit: PAGE,
-    // One more shows whether there are more.
+    // Request one extra entry, to find out whether there are more than are shown.
     removed: listing.text("removed") ? REMOVED_MAX : REMOVED + 1,
     overview: true,
   });
@@ -64,7 +64,7 @@ export function instanceList(service, { instances, removed, overview, next }, li
   ];
 }
 
-/** Returns the reason for the state, or else tags and metadata. The page of the instance has what is cut off. */
+/** Returns the reason for an instance's state, or else its tags and metadata. The instance's page has the full text. */
 function detailsOf(instance) {
   const { note, state_author: author, tags, metadata } = instance;
   const reason = [note, isTakenOut(instance) && author && `by ${author}`].filter(Boolean);

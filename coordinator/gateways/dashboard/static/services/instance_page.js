@@ -101,7 +101,7 @@ const checksOf = (checks) =>
       title: "Last output",
       cell: ({ output, time, target }) => [
         output && h("pre", null, visible(output)),
-        // A probe's result is only stored when its state or its cause changes.
+        // A probe's result is stored only when its state or cause changes, so `time` is not the time of the last probe.
         time && below(target ? "when its result last changed, " : "first reported ", ago(time)),
       ],
     },

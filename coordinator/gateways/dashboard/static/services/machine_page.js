@@ -1,4 +1,4 @@
-/** One machine: what runs on it, and draining all of that. */
+/** The page of one machine, which lists its instances and can drain them all. */
 
 import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
@@ -18,9 +18,9 @@ import { endpointOf, interfaceName, stateOf } from "./wording.js";
 const pathOf = (machine) => `/machines/${encodeURIComponent(machine)}`;
 const keyOf = ({ service, id }) => `${service}/${id}`;
 
-/** Sends a drain or its end, and says what became of the instances. */
+/** Sends a drain or undrain request, and tells the user the outcome. */
 async function send(write, machine, action, fields, changed) {
-  // The page has said that other services are left out.
+  // The page has already told the user that it covers only the services that the user may see.
   const wanted = { ...fields, visible_only: machine.partial };
   const { instances, error } = await write(
     "POST",

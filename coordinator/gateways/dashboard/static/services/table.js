@@ -1,4 +1,4 @@
-/** The table of all services, and what that of all machines has in common with it. */
+/** The table of all services, and the parts that it shares with the table of all machines. */
 
 import { h } from "../lib/dom.js";
 import { badge, below, clipped } from "../lib/table.js";
@@ -33,7 +33,7 @@ export const readRows = (path, listing) =>
     limit: PAGE,
   });
 
-/** @param {string} service its portable name */
+/** @param {string} service The portable name of the service. */
 export const serviceLink = (service) =>
   h("a", { href: linkTo(`services/${service}`) }, inLine(serviceName(service)));
 

@@ -20,7 +20,7 @@ const INTERFACES = new Map(
   }),
 );
 
-/** @param {string} name that of an interface in the API */
+/** @param {string} name The name of an interface in the API. */
 export const interfaceName = (name) => INTERFACES.get(name) ?? name;
 
 const CAUSES = {
@@ -35,7 +35,7 @@ const CAUSES = {
 
 export const isTakenOut = ({ state }) => state === "draining" || state === "maintenance";
 
-/** @param {string} state that of an instance or of a check */
+/** @param {string} state The state of an instance or of a check. */
 export const stateBadge = (state) => badge(state, STATE_COLOURS[state]);
 
 /** Returns the state of an instance with its reason. */

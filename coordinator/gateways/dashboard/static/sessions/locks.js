@@ -15,7 +15,7 @@ const CLIENTS = { etcd: "etcd", zookeeper: "ZooKeeper", consul: "Consul" };
 export const kindOf = ({ kind, interface: way }) =>
   way in CLIENTS ? `${kind} (${CLIENTS[way]})` : kind;
 
-/** Returns what a contender does. */
+/** Returns a badge that says whether a contender waits, holds, reads or leads. */
 export function roleOf({ kind }, { holds, shared }) {
   if (!holds) return badge(shared ? "waits to read" : "waits");
   return badge(kind === "election" ? "leads" : shared ? "reads" : "holds", "good");

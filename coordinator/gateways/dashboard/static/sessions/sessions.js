@@ -1,4 +1,4 @@
-/** Sessions, what each holds, and ending one. */
+/** The tab that lists sessions, shows the keys and locks of each, and lets the user end a session. */
 
 import { confirmChange, outdated } from "../confirm.js";
 import { changeButton } from "../controls.js";
@@ -19,10 +19,10 @@ import { kindOf, roleOf } from "./locks.js";
 
 const seconds = (value) => (value === null ? null : `${number(Number(value.toFixed(1)))} s`);
 const ttlOf = (session) => (session.has_ttl ? seconds(session.ttl_s) : "none");
-/** A lease of etcd's is a session without any details, as a native one may be. */
+/** Returns the protocol of a session. An etcd lease records none, and a native session may not either. */
 const protocolOf = ({ protocol }) => (protocol ? interfaceName(protocol) : "etcd or native");
 
-/** The session of an instance names its service. */
+/** Returns the metadata of a session. If it names a service, the display name replaces the portable name. */
 const metadataOf = ({ metadata }) =>
   metadata.service ? { ...metadata, service: serviceName(metadata.service) } : metadata;
 
@@ -59,7 +59,7 @@ const end = (id) =>
       danger: true,
       etag,
       async apply(write) {
-        // A session that waited can get a lock without any change of its own keys.
+        // Compare the locks too, because a waiting session can acquire a lock without any change to its own keys.
         if (namesOfHeld(await readLocks(id)) !== held) throw outdated();
         await write("DELETE", `/sessions/${id}`);
         notify(`Session ${id} has ended.`);

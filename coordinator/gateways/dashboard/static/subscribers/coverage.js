@@ -1,9 +1,9 @@
-/** What an answer about subscribers leaves out, and how often it is asked for. */
+/** Notes about gaps in the data on subscribers, and the interval at which that data is polled. */
 
 import { h } from "../lib/dom.js";
 import { inLine } from "../lib/text.js";
 
-/** Each request makes all nodes look through their watches. */
+/** The interval is long because each request makes all nodes scan their watches. */
 export const POLL_MS = 10_000;
 
 /** @typedef {{missing: Record<string, string>, not_seen: string}} Coverage */

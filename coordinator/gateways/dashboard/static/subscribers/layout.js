@@ -1,6 +1,6 @@
 /**
- * Places a directed graph in columns, so that edges run from left to right: cycles are broken, long edges get a place in
- * each column that they cross, and each column is ordered by the places of its neighbours.
+ * Lays out a directed graph in columns, so that edges run from left to right. Cycles are broken, a long edge gets a
+ * dummy node in each column that it crosses, and the nodes of a column are ordered by their neighbours' positions.
  */
 
 export const BOX = { width: 164, height: 34 };
@@ -11,7 +11,8 @@ const SWEEPS = 6;
 
 /**
  * @typedef {{from: string, to: string, guessed: boolean}} Edge
- * @typedef {{id: string | null, column: number, y: number, left: Spot[], right: Spot[]}} Spot without `id`: of an edge
+ * @typedef {{id: string | null, column: number, y: number, left: Spot[], right: Spot[]}} Spot A position in a column.
+ *   `id` is null for the dummy node of a long edge.
  */
 
 /**
@@ -38,8 +39,7 @@ function ordered(edges) {
 const heightOf = ({ id }) => (id === null ? LANE_HEIGHT : BOX.height);
 
 /**
- * Moves the spots of a column to the mean heights of their neighbours, as far as they have room.
- *
+ * Moves each spot of a column towards the mean `y` of its neighbours, without letting spots overlap.
  * @param {Spot[]} column
  * @param {(spot: Spot) => Spot[]} neighbours
  */
@@ -59,8 +59,7 @@ function align(column, neighbours) {
 }
 
 /**
- * Returns the parts of a graph between which there is no edge, the largest first.
- *
+ * Returns the connected components of a graph, the largest first.
  * @param {Spot[]} spots
  */
 function connectedParts(spots) {
@@ -77,8 +76,7 @@ function connectedParts(spots) {
 }
 
 /**
- * Sets the heights of connected spots, from `top` on. Returns where they end.
- *
+ * Sets the `y` of all spots in a connected component, starting at `top`. Returns the component's bottom edge.
  * @param {Spot[]} spots
  * @param {number} top
  */
@@ -96,8 +94,7 @@ function arrange(spots, top) {
 }
 
 /**
- * Returns the top left corner of each node, and an SVG path for each edge. None may lead from a node to itself.
- *
+ * Returns the top left corner of each node, and an SVG path for each edge. No edge may lead from a node to itself.
  * @param {Edge[]} edges
  */
 export function layOut(edges) {
@@ -135,7 +132,7 @@ export function layOut(edges) {
   const xOf = ({ column }) => MARGIN + column * (BOX.width + GAP.x);
 
   function pathOf({ chain, backwards }) {
-    // So that two edges between the same nodes don't cover each other.
+    // Shift backward edges, so that two edges between the same nodes don't overlap.
     const shift = backwards ? 8 : 0;
     const ends = (spot) => [xOf(spot), xOf(spot) + BOX.width].map((x) => [x, spot.y + shift]);
     const points = chain.flatMap(ends).slice(1, -1);

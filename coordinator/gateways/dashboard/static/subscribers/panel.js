@@ -1,4 +1,4 @@
-/** "Who uses this service?", for the page of a service. It reads its own data for as long as it is shown. */
+/** The panel "Who uses this service?" on the page of a service. It polls for its own data while it is shown. */
 
 import { h, render } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
@@ -10,7 +10,7 @@ import { serviceLink } from "../services/table.js";
 import { interfaceName } from "../services/wording.js";
 import { isIncomplete, missingNodes, notSeen, POLL_MS } from "./coverage.js";
 
-/** Rows at first, and the most that are read. */
+/** The number of rows shown at first, and the maximum number of rows read. */
 const FIRST = 10;
 const LIMIT = 500;
 
@@ -69,7 +69,7 @@ class Panel {
     try {
       this.data = await read(`/subscribers/${encodeURIComponent(this.service)}`, { limit: LIMIT });
     } catch (error) {
-      // An old list could make somebody retire a service that is in use.
+      // Discard the old list, because it could lead somebody to retire a service that is in use.
       this.data = null;
       this.failure = `This can't be told now: ${/** @type {Error} */ (error).message}`;
     }
@@ -132,8 +132,7 @@ class Panel {
 let current = /** @type {Panel | null} */ (null);
 
 /**
- * Returns the panel of a service; nothing for a user who may not both discover and register it.
- *
+ * Returns the panel of a service, or null unless the user may both discover and register the service.
  * @param {string} service
  */
 export function subscribersOf(service) {

@@ -1,4 +1,4 @@
-/** Who may do what and how much, and what was done. */
+/** The view with the tabs for users, roles, access checks, quotas and the audit log. */
 
 import { AUDIT_LOG } from "../access/audit_log.js";
 import { CHECK } from "../access/check.js";

@@ -23,11 +23,12 @@ import { WebhooksView } from "./webhooks.js";
  * @property {import("../shortcuts.js").Shortcut[]} [shortcuts]
  *
  * @typedef {object} Entry
- * @property {Parameters<typeof import("../lib/icons.js").icon>[0]} name in addresses, and of its icon
+ * @property {Parameters<typeof import("../lib/icons.js").icon>[0]} name The view's name in URLs, which is also the name
+ *   of its icon.
  * @property {string} title
- * @property {string} keys its shortcut
+ * @property {string} keys The keyboard shortcut that opens the view.
  * @property {new (main: HTMLElement) => View} View
- * @property {() => boolean} [offered] whether there is anything in it for this user
+ * @property {() => boolean} [offered] Returns whether the view has anything for this user.
  */
 
 const reads = (prefix) => () => mayReadSome(prefix);

@@ -1,4 +1,4 @@
-/** Channels of publish and subscribe: their rates and subscribers, and their messages as they come. */
+/** The view of publish/subscribe channels, with their rates, subscribers and live messages. */
 
 import { Chart, SPAN_MS } from "../lib/chart.js";
 import { ask, attempt, notify } from "../lib/dialog.js";
@@ -14,7 +14,7 @@ import { SplitView } from "./split_view.js";
 
 const POLL_MS = 2000;
 const MESSAGES_MAX = 200;
-/** Characters of a message that are shown. */
+/** The maximum number of characters shown of a message. */
 const SHOWN = 1000;
 
 const rateOf = (rate) =>
@@ -33,7 +33,7 @@ export class ChannelsView extends SplitView {
     );
     this.overview = /** @type {any} */ (null);
     this.stream = /** @type {Stream | null} */ (null);
-    /** The newest first. */
+    /** The received messages, newest first. */
     this.messages = /** @type {{number: number, time: Date, data: any}[]} */ ([]);
     this.received = 0;
     this.readsItemAlone = false;
@@ -53,7 +53,7 @@ export class ChannelsView extends SplitView {
   async readItems() {
     this.overview = await read("/channels");
     const time = Date.now();
-    // Names that are not text can't be part of an address.
+    // Skip channels with binary names, which a route can't hold.
     const channels = this.overview.channels.filter((each) => "name" in each);
     this.samples.push({ time, rates: new Map(channels.map(({ name, rate }) => [name, rate])) });
     while (this.samples[0].time < time - SPAN_MS) this.samples.shift();
@@ -179,7 +179,7 @@ export class ChannelsView extends SplitView {
             icon(this.stream ? "pause" : "resume"),
             this.stream ? "Stop listening" : "Listen",
           ),
-        // Messages need no majority: they reach the members that this node does.
+        // This is not a `changeButton`, because publishing needs no majority: messages go to all reachable members.
         writable &&
           h(
             "button",

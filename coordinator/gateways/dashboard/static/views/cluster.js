@@ -12,7 +12,7 @@ import { FailedServices } from "../services/failed.js";
 const ELECTIONS_MAX = 20;
 const FINDINGS_MS = 5000;
 const SEVERITIES = { critical: "bad", warning: "warning", info: "" };
-/** The node sends a sample each second. */
+/** The stream reconnects after this much silence. A working node sends a sample each second. */
 const SILENCE_MS = 8000;
 
 const perSecond = (value) => (value === null ? "–" : `${number(Math.round(value))}/s`);
@@ -22,7 +22,7 @@ function milliseconds(value) {
   return `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 }
 
-/** Returns a text in which commands stand in backticks. */
+/** Returns a text with its parts in backticks shown as code. */
 const withCode = (text) =>
   text.split("`").map((part, index) => (index % 2 ? h("code", null, inPart(part)) : inPart(part)));
 
@@ -30,7 +30,7 @@ export class ClusterView {
   /** @param {HTMLElement} main */
   constructor(main) {
     this.main = main;
-    /** What `coordctl doctor` finds, or why that is not known. */
+    /** The findings that `coordctl doctor` also reports, or the error that prevented reading them. */
     this.diagnosis = /** @type {{checks?: string[], findings?: any[], failure?: string} | null} */ (
       null
     );

@@ -1,4 +1,4 @@
-/** The configuration of applications: their documents, what programs get, and earlier versions of all of it. */
+/** The view of applications' configuration: the documents, the merged values that programs get, and the history. */
 
 import { nameInKeys, readReports, refusals, showPrograms } from "../config/programs.js";
 import { rolloutButtons } from "../config/rollout.js";
@@ -27,7 +27,7 @@ const TABS = { documents: "Documents", values: "Values", programs: "Programs", h
 const REPORTS_MS = 3000;
 const FAULTS_SHOWN = 5;
 const SHARED = "/config/application/";
-/** What a document belongs to if its key names nothing else. */
+/** The profile and label of a document whose key does not name them. */
 const DEFAULTS = { profile: "default", label: "main" };
 
 const bytesOf = (text) => toUtf8(text ?? "");
@@ -39,9 +39,9 @@ export class ConfigView extends SplitView {
   /** @param {HTMLElement} main */
   constructor(main) {
     super(main, { view: "config", prefix: PREFIX, noun: "applications", title: "Config" });
-    /** The differences of opened changes, by revision. */
+    /** The functions that draw the diffs of the expanded history entries, by revision. */
     this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
-    /** Whether one of them has had a secret. */
+    /** Whether any diff that was expanded so far contains a secret. */
     this.openedSecrets = false;
     this.begun = false;
     this.reporting = setInterval(() => document.hidden || this.#loadReports(), REPORTS_MS);
@@ -52,7 +52,7 @@ export class ConfigView extends SplitView {
     super.close();
   }
 
-  /** What the keys of the chosen application begin with. */
+  /** The key prefix of the selected application. */
   get prefix() {
     return `${PREFIX}${nameInKeys(this.name)}/`;
   }
@@ -95,7 +95,7 @@ export class ConfigView extends SplitView {
       reports: await readReports(name, tab === "programs"),
       merged: null,
       refused: "",
-      /** What the user would have to be allowed to read, for this tab. */
+      /** The prefixes that this tab needs and the user may not read. */
       lacking: [prefix, ...(tab === "values" ? [SHARED] : [])].filter((each) => !mayReadAll(each)),
       changes: /** @type {any[]} */ ([]),
     };
@@ -112,7 +112,7 @@ export class ConfigView extends SplitView {
         item.merged = await read(`${path}/merged`, { profile: encodeURIComponent(this.profile) });
       }
     } catch (error) {
-      // Such as a placeholder for a value that does not exist, which each program would refuse, too.
+      // Show a refusal inside the tab. One cause is a placeholder for a missing value, which programs refuse too.
       const { status, message } = /** @type {import("../server/api.js").Failure} */ (error);
       if (status !== 400 && status !== 403) throw error;
       item.refused = message;
@@ -206,7 +206,7 @@ export class ConfigView extends SplitView {
     return tab === "history" ? this.#history() : this.#documents();
   }
 
-  /** Whether the tab has something that is masked. */
+  /** Returns whether the current tab contains a secret. */
   #hasSecrets() {
     const { tab, documents, merged } = this.item;
     if (tab === "history")
@@ -263,7 +263,7 @@ export class ConfigView extends SplitView {
     ];
   }
 
-  /** Returns the next version of a document, which some programs have already. */
+  /** Returns the section for a document's rollout, with the diff to the next version and the buttons. */
   #rollout({ key, value, next }) {
     const name = h("code", null, inLine(key.slice(key.lastIndexOf("/") + 1)));
     const labels = Object.entries(next.labels).map(([name, wanted]) => `${name}=${wanted}`);
@@ -406,7 +406,7 @@ export class ConfigView extends SplitView {
     );
   }
 
-  /** Opens or closes what a revision changed. */
+  /** Expands or collapses the diff of a revision. */
   async #toggle(revision) {
     if (!this.opened.delete(revision)) {
       this.opened.set(revision, () => h("p", { class: "empty" }, "Loading …"));
@@ -431,8 +431,8 @@ export class ConfigView extends SplitView {
   }
 
   /**
-   * Shows what would change, and makes all documents what they were at a revision. If they are not
-   * all known at that one, offers `last`: the last revision before the next change.
+   * Previews a rollback of all documents to `revision`, and applies it if the user confirms. If that revision is no
+   * longer kept in full, the dialog offers `last`, which is the last revision before the next change.
    */
   #rollBack(revision, last) {
     const path = pathOf(this.name);
@@ -484,10 +484,9 @@ function stateBadge({ error, next }, refused, known) {
 }
 
 /**
- * Returns whether programs can use a document, and whether it has a schema.
- *
+ * Returns the badges that say whether programs can use a document, and whether it has a schema.
  * @param {any} document
- * @param {number | undefined} refused by how many programs
+ * @param {number | undefined} refused The number of programs that refuse the document.
  * @param {boolean} known whether the user may read the faults of programs
  */
 const stateOf = ({ error, next, schema }, refused, known) => [

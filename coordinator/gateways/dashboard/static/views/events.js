@@ -1,4 +1,4 @@
-/** Every change as it happens. */
+/** The view that lists changes of keys as they happen. */
 
 import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
@@ -11,25 +11,25 @@ import { read, urlOf } from "../server/api.js";
 import { serviceName } from "../server/service_names.js";
 import { Stream } from "../server/stream.js";
 
-/** The oldest ones are dropped. */
+/** The maximum number of events kept; the oldest are dropped. */
 const EVENTS_MAX = 1000;
 /** How many revisions before the current one are shown at first. */
 const BACK = 200;
 const PREVIEW_BYTES = 200;
 const TYPING_MS = 250;
 const NAMING_MS = 500;
-/** The keys of the cluster itself, many of which change all the time. */
+/** The prefix of the cluster's internal keys, many of which change all the time. */
 const SYSTEM = "/system/";
 
 /** @typedef {{revision: number, time?: string, author?: string, change: any, key: string, id: string}} Event */
 
-/** Returns why a key was deleted, unless somebody just did it. */
+/** Returns why a key was deleted, or an empty string for an ordinary delete request. */
 const causeOf = ({ cause }) => (cause === "deleted" ? "" : cause.replaceAll("_", " "));
 
-/** Returns the portable name of the service that a key belongs to; empty: none. */
+/** Returns the portable name of the service that a key belongs to, or an empty string for other keys. */
 const serviceOf = (key) => /^\/services\/([a-z0-9-]+)\//.exec(key)?.[1] ?? "";
 
-/** Returns the name with which the service of a key was registered; empty: the key shows it, or has no service. */
+/** Returns the display name of a key's service if it differs from the name in the key, or else an empty string. */
 function hiddenName(key) {
   const service = serviceOf(key);
   return serviceName(service) === service ? "" : serviceName(service);
@@ -39,7 +39,7 @@ export class EventsView {
   /** @param {HTMLElement} main */
   constructor(main) {
     this.main = main;
-    /** @type {Event[]} the newest first */
+    /** @type {Event[]} The events, newest first. */
     this.events = [];
     this.prefix = /** @type {string | null} */ (null);
     this.system = false;
@@ -51,7 +51,7 @@ export class EventsView {
     this.waiting = /** @type {Event[]} */ ([]);
     this.failure = "";
     this.typing = 0;
-    /** The filters that were typed, and are not in the address yet. */
+    /** The filters that were typed, and are not in the URL yet. */
     this.typed = /** @type {Record<string, string>} */ ({});
     /** The services that have had an event. */
     this.services = new Set([""]);
@@ -84,7 +84,7 @@ export class EventsView {
     clearTimeout(this.naming);
   }
 
-  /** Begins with the latest changes, so that there is something to see. */
+  /** Starts the watch up to `BACK` revisions in the past, so that the list does not begin empty. */
   async #follow() {
     const { prefix } = this;
     const attempt = (this.attempt = {});
@@ -97,7 +97,7 @@ export class EventsView {
       const { revision, node } = await read("/cluster");
       from = Math.max(node.compacted_revision + 1, revision - BACK, 1);
     } catch {
-      // Without it, the stream begins now.
+      // If the current revision can't be read, the watch shows only new changes.
     }
     if (attempt !== this.attempt || this.closed) return;
     const url = urlOf("/watch", {
@@ -122,7 +122,7 @@ export class EventsView {
     const list = this.paused ? this.waiting : this.events;
     for (const change of changes) {
       const key = keyIn(change);
-      // Dropped at once, or they would push out all others.
+      // Don't store hidden system events, because they would push all other events out of the list.
       if (!this.system && key.startsWith(SYSTEM)) continue;
       this.#learnName(serviceOf(key));
       list.unshift({ revision, time, author, change, key, id: `${revision} ${key}` });
@@ -131,7 +131,7 @@ export class EventsView {
     this.draw();
   }
 
-  /** Reads the list of services for their names, once for all that have their first event at about the same time. */
+  /** Fetches the display names of services when a new service appears. Calls within `NAMING_MS` share one fetch. */
   #learnName(service) {
     if (this.services.has(service)) return;
     this.services.add(service);
@@ -139,7 +139,7 @@ export class EventsView {
       this.naming = 0;
       let next;
       do {
-        // Without the list, the keys still tell what has happened.
+        // Ignore errors, because events are still readable without display names.
         ({ next } = await read("/services", { next }).catch(() => ({})));
       } while (next && !this.closed);
       this.draw();
@@ -155,7 +155,7 @@ export class EventsView {
     this.draw();
   }
 
-  /** Changes the filter in the address, so that it can be shared. */
+  /** Writes the filters into the URL after a pause in typing, so that the link can be shared. */
   #filter(changed) {
     Object.assign(this.typed, changed);
     clearTimeout(this.typing);

@@ -32,7 +32,7 @@ import { mayWrite, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { SplitView } from "./split_view.js";
 
-/** Shares that are offered as buttons. */
+/** The rollout percentages that are offered as buttons. */
 const SHARES = [0, 1, 5, 10, 25, 50, 100];
 
 const textOfValue = (value) => (typeof value === "string" ? value : stringify(value));
@@ -81,7 +81,7 @@ export class FlagsView extends SplitView {
     if (!flag.state) return {};
     if (flag.status === "off" || isDisabled(flag)) return { dot: "", note: flag.status };
     if (flag.status !== "mixed") return { dot: "good", note: flag.status === "on" && "on" };
-    // With a rule, the share of the rollout is not that of the users.
+    // Show no percentage if there is a rule, because the rollout then applies to only some of the users.
     return { dot: "good", note: flag.targeted ? "rule" : `${flag.rollout.percent} %` };
   }
 
@@ -214,7 +214,7 @@ export class FlagsView extends SplitView {
             "Switch on",
           )
         : null,
-      // A schedule would soon turn on a flag that is off for now.
+      // Also offer "Switch off" for a flag that is off now, if its schedule would turn it on.
       flag.status !== "off" || (flag.rollout?.steps?.length && !flag.switched_off)
         ? changeButton(
             writable,
@@ -231,7 +231,7 @@ export class FlagsView extends SplitView {
     ];
   }
 
-  /** Returns who gets which value, in the order in which it is decided. */
+  /** Returns the sections that show which users get which value, in the order of evaluation. */
   #answers(flag, writable) {
     const { variants, metadata } = flag.definition;
     const alarm = isDisabled(flag)
@@ -283,7 +283,7 @@ export class FlagsView extends SplitView {
     ];
   }
 
-  /** Returns what comes next in a rollout, what would end it, and what has ended it. */
+  /** Returns the scheduled steps of a rollout, its gates, and the reason if it was stopped. */
   #plan({ steps = [], gates = [], stopped }) {
     return [
       stopped &&
@@ -371,7 +371,7 @@ export class FlagsView extends SplitView {
   }
 }
 
-/** Returns when a gate ends a rollout. */
+/** Returns in words the condition under which a gate ends a rollout. */
 function conditionOf(gate) {
   const limits = gate.service
     ? [

@@ -1,4 +1,4 @@
-/** Which services use which others: a drawing of all, or of one with its neighbours, and the same as a table. */
+/** The dependencies between services, as a graph and as a table. The graph can focus on one service. */
 
 import { h, shows } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
@@ -13,16 +13,16 @@ import { BOX, layOut } from "../subscribers/layout.js";
 import { backTo, filters, nothing } from "./listing.js";
 import { TabView } from "./tab_view.js";
 
-/** A larger drawing can't be read. */
+/** These limits keep the drawing legible. */
 const NODES_MAX = 40;
 const EDGES_MAX = 80;
 const NEIGHBOURS_MAX = 12;
 const ROWS = 50;
 const LETTERS_MAX = 19;
-/** Chinese, Japanese and Korean letters, and emoji, take the room of two. */
+/** Matches double-width characters: Chinese, Japanese, Korean and emoji. */
 const WIDE = /[\u1100-\u115f\u2e80-\ud7a3\uf900-\ufaff\uff01-\uff60\u{1f300}-\u{3ffff}]/gu;
 
-/** Other nodes than services have a space in their names, which no portable name has. */
+/** Graph nodes that are not services have a space in their names, so they can't collide with a portable name. */
 const ALL = "all services";
 const isService = (name) => !name.includes(" ");
 
@@ -36,8 +36,7 @@ const edgeOf = ({ caller, user, service, subscribers, guessed }) => ({
 const around = (name) => linkTo("graph", { service: encodeURIComponent(name) });
 
 /**
- * Returns "dead" or "down" for the services that have failed, and "affected" for those who use one of them.
- *
+ * Maps each failed service to "dead" or "down", and each other caller of a failed service to "affected".
  * @returns {Map<string, string>}
  */
 function troublesOf(edges, failed) {
@@ -49,7 +48,7 @@ function troublesOf(edges, failed) {
 
 const hasFailed = (trouble) => trouble === "dead" || trouble === "down";
 
-/** Returns the edges to draw, and the service in their middle; empty: they are all. */
+/** Selects the edges to draw. `middle` is the service in focus, or empty if the whole graph is drawn. */
 function toDraw(edges, chosen, failed) {
   const between = edges.filter(({ from, to }) => from !== to);
   const ends = Map.groupBy(
@@ -106,7 +105,7 @@ function drawing(edges, middle, troubles) {
       "svg",
       {
         viewBox: `0 0 ${width} ${height}`,
-        // It shrinks a little before it scrolls.
+        // On a narrow screen, the drawing shrinks to 75 % before it scrolls.
         style: { "max-width": `${width}px`, "min-width": `${0.75 * width}px` },
         role: "group",
         "aria-label": "Drawing of the table Dependencies",
@@ -150,7 +149,7 @@ function rowsOf(edges, listing, troubles) {
   ];
 }
 
-/** The last answer, so that filters and pages don't make all nodes work again. */
+/** The cached response, so that filtering and paging don't query all nodes again. */
 let last = /** @type {{time: number, answer: Promise<any>} | null} */ (null);
 
 /** @type {import("./tab_view.js").Tab} */

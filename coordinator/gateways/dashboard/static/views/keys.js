@@ -17,7 +17,7 @@ import { Stream } from "../server/stream.js";
 
 /** How long the user may pause while typing before the search begins. */
 const TYPING_MS = 120;
-/** The next page of a folder is read when its end is this near. */
+/** The next page of a folder is loaded when the end of its loaded rows is within this many rows of the visible area. */
 const NEAR_ROWS = 300;
 
 const PANES = { key: KeyPane, folder: FolderPane };
@@ -72,7 +72,7 @@ export class KeysView {
     return /** @type {HTMLInputElement | null} */ (this.main.querySelector("input[type=search]"));
   }
 
-  /** Opens the first level, as nobody wants to see only a slash. */
+  /** Loads the top level and opens the folder `/`, which would otherwise often be the only row. */
   async #openTop() {
     await this.tree.load(this.tree.root);
     for (const item of this.tree.root.children.values()) {
@@ -215,7 +215,7 @@ export class KeysView {
             }),
           ),
           search && [this.#scope(search), search.view(pane instanceof KeyPane ? pane.key : "")],
-          // It stays part of the page during a search, so that it keeps its place.
+          // The tree stays in the DOM during a search, so that it keeps its scroll position.
           this.treeElement,
         ),
         h("section", { class: "detail" }, pane?.view()),

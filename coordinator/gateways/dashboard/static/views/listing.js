@@ -1,4 +1,4 @@
-/** The filters of a list that the node sends a page at a time. They are part of the address; the page is not. */
+/** The filters and the current page of a paginated list. The filters are stored in the URL, but the page is not. */
 
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
@@ -10,15 +10,14 @@ export class Listing {
   constructor(load) {
     this.load = load;
     this.path = "";
-    /** @type {Record<string, string>} encoded */
+    /** @type {Record<string, string>} The parameters of the route, still percent-encoded. */
     this.parameters = {};
-    /** @type {string[]} those of the pages after the first one, up to the current one */
+    /** @type {string[]} The page tokens, from the second page up to the current page. */
     this.tokens = [];
   }
 
   /**
-   * Begins on the first page of an address.
-   *
+   * Takes the filters from a route, and goes to the first page.
    * @param {string} path
    * @param {Record<string, string>} parameters
    */
@@ -28,19 +27,18 @@ export class Listing {
     this.tokens = [];
   }
 
-  /** @param {string} name that of a parameter */
+  /** @param {string} name The name of the parameter to decode. */
   text(name) {
     return textOf(this.parameters[name]);
   }
 
   /**
-   * Returns parameters for a request: those of these names that have a value, and the page. The field `search`
-   * becomes the parameter `text`, which looks in all columns.
-   *
+   * Returns the parameters for a request: the named filters that have a value, and the page token. The filter `search`
+   * becomes the parameter `text`, which searches all columns.
    * @param {...string} names
    */
   query(...names) {
-    // A text that was copied from a table or a log often has spaces around it.
+    // Trim the search text, because text that was copied from a table or a log often has spaces around it.
     const given = names
       .map((name) =>
         name === "search" ? ["text", this.text(name).trim()] : [name, this.text(name)],
@@ -57,7 +55,7 @@ export class Listing {
     });
   }
 
-  /** Returns a field that filters with each letter. */
+  /** Returns a search field that updates its filter on each keystroke. */
   search(label, name = "search") {
     return h(
       "div",
@@ -77,15 +75,14 @@ export class Listing {
   }
 
   /**
-   * Returns a choice among values.
-   *
+   * Returns a drop-down list that sets the filter `name`.
    * @param {string} label
    * @param {string} name
-   * @param {[string, string][]} options each a value and its text; the first one is the default
+   * @param {[string, string][]} options Pairs of a value and its text. The first option is the default.
    */
   choice(label, name, options) {
     const chosen = this.text(name) || options[0][0];
-    // A filter stays visible when nothing matches it any more.
+    // Keep the selected value in the list even if it is no longer among the options.
     const all = options.some(([value]) => value === chosen)
       ? options
       : [...options, [chosen, chosen]];
@@ -102,11 +99,10 @@ export class Listing {
   }
 
   /**
-   * Returns a choice among values that were counted; nothing if there are none.
-   *
+   * Returns a drop-down list of values with their counts, or null if there are no values and the filter is not set.
    * @param {string} label
    * @param {string} name
-   * @param {string} all the text for no filter
+   * @param {string} all The text of the option that turns the filter off.
    * @param {Record<string, number>} counts
    * @param {(value: string) => string} [show]
    */
@@ -119,8 +115,7 @@ export class Listing {
   }
 
   /**
-   * Returns the buttons that turn pages, if there are several.
-   *
+   * Returns the buttons for the previous and next page, or null if there is only one page.
    * @param {string | undefined} next the token of the next page
    */
   pager(next, [back, forth] = ["Previous", "Next"]) {
@@ -131,7 +126,7 @@ export class Listing {
         "button",
         {
           type: "button",
-          // A disabled button would lose the focus of the keyboard.
+          // Don't use `disabled`, which would make the button lose the keyboard focus.
           "aria-disabled": !wanted,
           onclick: () => {
             if (!wanted) return;

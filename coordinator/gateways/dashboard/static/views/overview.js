@@ -1,4 +1,4 @@
-/** The table on which a view opens. Its filters and its order are part of the address. */
+/** The overview table that a view shows first. Its filters and sort order are stored in the URL. */
 
 import { h, shows } from "../lib/dom.js";
 import { badge, table } from "../lib/table.js";
@@ -7,23 +7,23 @@ import { filters, nothing } from "./listing.js";
 
 /** Rows on a page. */
 export const PAGE = 50;
-/** The default order, and the name of the filter by the same property. */
+/** The name of both the default sort order and the filter by health. */
 const HEALTH = "health";
 
 /**
  * @typedef {import("../lib/dom.js").Child} Child
  * @typedef {import("./listing.js").Listing} Listing
- * @typedef {Record<string, [string, string]>} Healths word and colour of each, those first that need attention
+ * @typedef {Record<string, [string, string]>} Healths The label and colour of each health state, most urgent first.
  * @typedef {{rows: any[], matching: number, healths: Record<string, number>, next?: string}} Page
  *
  * @typedef {object} Layout
  * @property {string} title
- * @property {string} noun for one row
- * @property {string} search what the search looks in
+ * @property {string} noun The word for one row, such as "service".
+ * @property {string} search The label of the search field.
  * @property {Healths} healths
- * @property {import("../lib/table.js").Column[]} columns one has the `order` "health"
- * @property {Child} empty shown if there are no rows at all
- * @property {Child} [choices] further filters
+ * @property {import("../lib/table.js").Column[]} columns One column must have the `order` "health".
+ * @property {Child} empty The content to show if there are no rows at all.
+ * @property {Child} [choices] Additional filter controls.
  */
 
 /**
@@ -33,13 +33,12 @@ const HEALTH = "health";
 export const healthBadge = (healths, health) => badge(...healths[health]);
 
 /**
- * Returns a page of rows that are all in the browser, as the node does for others.
- *
- * @param {any[]} rows each with `name` and `health`, in ascending order of name
+ * Filters, sorts and paginates rows in the browser. The result has the same form as the pages that the node sends.
+ * @param {any[]} rows All rows, sorted by name. Each has `name` and `health`.
  * @param {Listing} listing
  * @param {Healths} healths
- * @param {Record<string, (row: any) => number>} orders further ones; the highest number comes first
- * @param {import("../lib/table.js").Column[]} columns the search looks in their cells
+ * @param {Record<string, (row: any) => number>} orders Sort keys besides name and health; the highest comes first.
+ * @param {import("../lib/table.js").Column[]} columns The columns whose cells are searched.
  * @returns {Page}
  */
 export function pageOf(rows, listing, healths, orders, columns) {
@@ -64,7 +63,7 @@ export function pageOf(rows, listing, healths, orders, columns) {
   };
 }
 
-/** Orders rows by the time of their last change. */
+/** Returns the time of a row's last change, as a sort key. */
 export const byTime = ({ time }) => (time ? Date.parse(time) : 0);
 
 /**
@@ -118,7 +117,7 @@ export function overview({ title, noun, search, healths, columns, empty, choices
     filters(
       listing.search(search),
       choices,
-      // Cards have no headings to sort by.
+      // On narrow screens, rows become cards without column headers, so this list sets the sort order.
       h(
         "select",
         {

@@ -1,4 +1,4 @@
-/** Stands in for a view in which the user may read nothing. */
+/** The page that replaces a view in which the user may read nothing. */
 
 import { h, render } from "../lib/dom.js";
 import { inLine } from "../lib/text.js";

@@ -1,4 +1,4 @@
-/** Services and their instances: health, and what an operator does with them. */
+/** The view of services and their instances, with their health and the actions for operators. */
 
 import { h } from "../lib/dom.js";
 import { counted, number } from "../lib/text.js";
@@ -27,7 +27,7 @@ export class ServicesView extends SplitView {
 
   /** @param {import("../server/updates.js").Changes} changes */
   async update(changes) {
-    // First, so that a service that has died is never grey.
+    // Load the failed services first, so that a dead service is never shown in grey as merely empty.
     await this.failed.load();
     return super.update(changes);
   }
@@ -47,7 +47,7 @@ export class ServicesView extends SplitView {
     return serviceTable(this.rows, this.tableListing);
   }
 
-  /** Returns all services; the dead ones come first, and those that were shut down last. */
+  /** Returns all services. Dead services come first, and services that were shut down come last. */
   async readItems() {
     let page = await read("/services");
     const { services, emptied } = page;
@@ -70,7 +70,7 @@ export class ServicesView extends SplitView {
     const { tokens } = this.listing;
     const id = this.listing.text("instance");
     const item = await (id ? readInstance(name, id) : readInstances(name, this.listing));
-    // The response for a page that was left meanwhile.
+    // Ignore the response if the user has moved to another page meanwhile.
     return tokens === this.listing.tokens ? item : this.item;
   }
 

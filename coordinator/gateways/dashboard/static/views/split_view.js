@@ -1,4 +1,4 @@
-/** A table of all items, or a list beside the one that was chosen. All are read again when they change. */
+/** A view that shows a table of all items, or a list beside the selected item. It reloads when the items change. */
 
 import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
@@ -11,17 +11,17 @@ import { Listing, nothing } from "./listing.js";
 
 /**
  * @typedef {object} Kind
- * @property {string} view its name in addresses
- * @property {string} [prefix] that of the keys from which the items are made
- * @property {number} [pollMs] how often to read items that are made from no keys
- * @property {string} noun for several items
- * @property {string} [title] that of its table; none: it has none, and opens on the list
+ * @property {string} view The view's name in URLs.
+ * @property {string} [prefix] The prefix of the keys to watch for changes of the items.
+ * @property {number} [pollMs] The polling interval for items that are not stored in keys.
+ * @property {string} noun The plural word for the items, such as "flags".
+ * @property {string} [title] The title of the table. A view without a title has no table, and opens with the list.
  */
 
-/** Items that are drawn at first, and with each click on "Show more". */
+/** The number of items drawn at first, and added by each click on "Show more". */
 const PAGE = 200;
 
-/** The methods without content are those of each view. */
+/** The base class of such views. Subclasses override the placeholder methods from `readItems` to `hint`. */
 export class SplitView {
   /**
    * @param {HTMLElement} main
@@ -38,15 +38,15 @@ export class SplitView {
     this.closed = false;
     /** @type {any[] | null} */
     this.items = null;
-    /** What was chosen. */
+    /** The data of the selected item, from `readItem`. */
     this.item = /** @type {any} */ (null);
-    /** What the table is drawn from, and its filters. */
+    /** The data of the table, from `readRows`. `tableListing` holds the table's filters. */
     this.rows = /** @type {any} */ (null);
     this.tableListing = new Listing(() => this.load());
-    /** The numbers of the last load that began, and of the last one that is shown. */
+    /** The sequence numbers of the last load that began, and of the load whose result is shown. */
     this.loads = { begun: 0, shown: 0 };
     this.failure = "";
-    /** Whether `readItem` works without the list, and why the list is missing. */
+    /** Whether `readItem` works without the list. If so, `missing` holds the error when the list can't be read. */
     this.readsItemAlone = true;
     this.missing = "";
     this.shortcuts = [
@@ -58,7 +58,7 @@ export class SplitView {
     ];
     this.draw = oncePerFrame(() => this.closed || this.#draw());
     this.updates = new Updates((changes) => this.update(changes), kind);
-    // Ages.
+    // Redraw regularly to update relative times such as "5 min ago".
     this.ticking = setInterval(this.draw, 10_000);
   }
 
@@ -67,7 +67,7 @@ export class SplitView {
     return [];
   }
 
-  /** @returns {Promise<any>} what the table is drawn from */
+  /** @returns {Promise<any>} the data of the table */
   async readRows() {
     return null;
   }
@@ -78,8 +78,7 @@ export class SplitView {
   }
 
   /**
-   * Returns what is shown of an item.
-   *
+   * Reads the data that `detail` shows for an item.
    * @param {string} name
    * @returns {Promise<any>}
    */
@@ -98,20 +97,19 @@ export class SplitView {
   }
 
   /**
-   * Returns the name of an item for people.
-   *
+   * Returns the display name of an item.
    * @param {string} name
    */
   label(name) {
     return name;
   }
 
-  /** @returns {import("../lib/dom.js").Child} what stands below the list, and above the table */
+  /** @returns {import("../lib/dom.js").Child} the controls that create an item, shown with the list or table */
   creation() {
     return null;
   }
 
-  /** @returns {import("../lib/dom.js").Child} what stands beside the name of the chosen item */
+  /** @returns {import("../lib/dom.js").Child} the content beside the name of the selected item */
   summary() {
     return null;
   }
@@ -121,7 +119,7 @@ export class SplitView {
     return null;
   }
 
-  /** @returns {import("../lib/dom.js").Child} what is shown beside the list while nothing is chosen */
+  /** @returns {import("../lib/dom.js").Child} the content beside the list while no item is selected */
   hint() {
     return null;
   }

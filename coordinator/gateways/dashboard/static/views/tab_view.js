@@ -1,4 +1,4 @@
-/** A view of one or several pages, of which the current one is read again every few seconds, or when its keys change. */
+/** A view with one or more tabs. The current tab reloads every few seconds, or when its keys change. */
 
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { linkTo } from "../routes.js";
@@ -11,13 +11,13 @@ import { Listing, nothing } from "./listing.js";
  * @typedef {object} Page
  * @property {(listing: Listing) => Promise<any>} read
  * @property {(data: any, listing: Listing) => import("../lib/dom.js").Child} draw
- * @property {(listing: Listing) => import("../lib/dom.js").Child} [head] shown also while there is no data
+ * @property {(listing: Listing) => import("../lib/dom.js").Child} [head] Draws the header, even without data.
  *
  * @typedef {object} TabEntry
- * @property {string} name in addresses; empty for the first one
+ * @property {string} name The tab's name in URLs. It is empty for the first tab.
  * @property {string} title
  * @property {() => boolean} [offered]
- * @property {Page & {parameter: string}} [item] shown in place of the tab's own page if the address has this parameter
+ * @property {Page & {parameter: string}} [item] The page that replaces the tab's own if the URL has `parameter`.
  *
  * @typedef {Page & TabEntry} Tab
  */
@@ -28,7 +28,7 @@ export class TabView {
   /**
    * @param {HTMLElement} main
    * @param {Tab[]} tabs
-   * @param {string} [prefix] that of the keys from which the pages are made: they are read when these change
+   * @param {string} [prefix] The pages reload when a key with this prefix changes. Without a prefix, they poll.
    */
   constructor(main, tabs, prefix) {
     this.main = main;
@@ -37,19 +37,19 @@ export class TabView {
     this.tab = this.tabs[0];
     /** @type {Page} */
     this.page = this.tab;
-    /** Tells pages apart, and the items of one page. */
+    /** Identifies the tab and the item that are shown. */
     this.place = "";
     this.data = /** @type {any} */ (null);
     this.failure = "";
     this.closed = false;
-    /** The request that is under way. */
+    /** A marker that identifies the request in flight, or null if there is none. */
     this.reading = /** @type {object | null} */ (null);
     this.listing = new Listing(() => this.load());
     this.shortcuts = [
       { keys: "/", does: "Filter", run: () => main.querySelector("input")?.focus() },
     ];
     this.draw = oncePerFrame(() => this.closed || this.#draw());
-    // A change may be newer than the request that is under way.
+    // Skip a poll while a request is in flight. Always reload after a change, which that request may have missed.
     const update = () => (!prefix && this.reading) || this.load();
     this.updates = new Updates(update, { prefix, pollMs: POLL_MS });
   }
@@ -89,7 +89,7 @@ export class TabView {
       if (reading !== this.reading) return;
       const { message, status } = /** @type {import("../server/api.js").Failure} */ (error);
       if (status === 0) {
-        // The banner says how old the data is.
+        // Keep showing the old data; the banner says how old it is.
         connection.lose();
       } else {
         this.data = null;

@@ -33,7 +33,9 @@ const resultOf = ({ accepted, status, error }) =>
     ? [badge("accepted", "good"), below(`status ${status}`)]
     : [badge("failed", "bad"), below(inLine(error))];
 
-/** The node sends only the webhooks that the user may change. */
+/**
+ * Returns the buttons of a webhook. They need no rights check: the node sends only webhooks that the user may change.
+ */
 function buttonsOf({ id, state }, changed) {
   const path = `/webhooks/${encodeURIComponent(id)}`;
   const setPaused = (paused) => async () => {
