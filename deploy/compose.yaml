@@ -3,7 +3,7 @@ name: coordinator
 
 x-container: &container
   image: localhost/coordinator
-  # The service `init` builds it.
+  # The service `init` builds the image.
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
@@ -20,7 +20,7 @@ x-node: &node
       - CMD
       - python3
       - -c
-      # It has no spaces, at which some versions of Podman split an argument.
+      # This script has no spaces, because some versions of Podman split an argument at spaces.
       - "node=__import__('http.client').client.HTTPConnection('127.0.0.1',2381);\
         node.request('GET','/readyz');\
         exit(node.getresponse().status!=200)"
@@ -29,8 +29,9 @@ x-node: &node
     start_period: 10m
 
 services:
-  # Writes certificates and settings, once. After each command, it copies the folder of every other service to a volume
-  # of that service. Mounts with `subpath` would need no copies, but Podman ignores it and shows all keys to all nodes.
+  # This service creates the certificates and settings on its first run. After each command, it copies every other
+  # service's folder to that service's volume. Mounts with `subpath` would avoid the copies, but Podman ignores
+  # `subpath` and would show all private keys to all nodes.
   init:
     <<: *container
     build: {context: .., dockerfile: deploy/Containerfile}
@@ -87,7 +88,7 @@ services:
       - n3:/var/lib/coordinator
       - backups:/var/backups/coordinator
 
-  # docker compose run --rm coordctl status
+  # Usage: docker compose run --rm coordctl status
   coordctl:
     <<: *container
     profiles: [tools]

@@ -10,22 +10,22 @@ image:
 # Each entry has the form {name: SECRET}.
 imagePullSecrets: []
 
-# Objects are named after the release, with "-coordinator" appended unless it contains that word. Don't change the name
-# after the installation: another name is another cluster.
+# Objects are named after the release, with "-coordinator" appended unless the release name contains "coordinator". This
+# value overrides that name. Don't change it after the installation, because a new name creates a new cluster.
 fullnameOverride: ""
 commonLabels: {}
 
 # A cluster has 3 or 5 nodes. To change the number later, follow "Grow or shrink" in the manual.
 replicaCount: 3
 
-# The quota for data follows from the memory limit, which must be at least 512Mi. Kubernetes also requests that much
-# memory. Set no CPU limit, because a throttled leader misses heartbeats.
+# The data quota is derived from the memory limit, which must be at least 512Mi. Kubernetes also uses the limit as the
+# memory request. Set no CPU limit, because a throttled leader misses heartbeats.
 resources:
   requests: {cpu: 500m}
   limits: {memory: 2Gi}
 
-# Kubernetes refuses to change these after the installation. Without a class, it takes the default one. The class "-"
-# selects volumes that have no class.
+# Kubernetes refuses to change the storage values after the installation. An empty storageClass selects the default
+# class, and "-" selects volumes that have no class.
 storage:
   data: {size: 5Gi, storageClass: ""}
   backups: {size: 10Gi, storageClass: ""}
@@ -33,13 +33,13 @@ storage:
 # These are the settings of docs/reference/settings.md, nested as in a node's file, such as
 # {log_level: debug, limits: {watches_max: 500000}}. The chart itself sets names, addresses, folders and TLS.
 settings:
-  # A new image can be undone until `coordctl upgrade finalize`.
+  # Keep the old data format after an upgrade, so that you can roll back until you run `coordctl upgrade finalize`.
   hold_format: true
   log_format: json
 
-# By default, the installation creates an authority and all certificates.
+# By default, the installation creates a CA and all certificates.
 tls:
-  # The nodes' certificates also get these DNS names and IP addresses, such as that of a load balancer.
+  # The nodes' certificates also get these DNS names and IP addresses, such as a load balancer's address.
   extraHosts: []
   existingSecret: ""
   # With perNode, the existing Secret has ca.pem, and node-POD.pem and node-POD.key for each pod. With shared, it has
@@ -47,12 +47,12 @@ tls:
   existingSecretLayout: perNode
   certManager:
     enabled: false
-    # Without an issuer, such as {name: mine, kind: Issuer}, the chart adds an authority for this cluster.
+    # An example is {name: mine, kind: Issuer}. If this value is empty, the chart creates a CA for this cluster.
     issuerRef: {}
     duration: 2160h
 
 clusterDomain: cluster.local
-# A new pod is not ready before this time, so that its old address has left the caches of the cluster's DNS.
+# A new pod stays unready for this many seconds, so that its old address can expire from the DNS caches of Kubernetes.
 dnsCacheSeconds: 30
 # If this is true, the nodes listen at [::] instead of 0.0.0.0.
 ipv6: false
@@ -69,15 +69,16 @@ gateways:
   zookeeper: {enabled: false, port: 2181}
   eureka: {enabled: false, port: 8761}
   redis: {enabled: false, port: 6379}
-  # DNS has neither encryption nor a login. It shows the services that the user `dns` may discover.
-  # It gets the internal Service NAME-dns. To change its port with Helm 3, disable it in one upgrade first.
+  # The DNS gateway has neither encryption nor authentication, and shows the services that the user `dns` may discover.
+  # It gets its own internal Service, NAME-dns. To change its port with Helm 3, first disable the gateway in a separate
+  # upgrade.
   dns: {enabled: false, port: 8600}
 
 # With DoNotSchedule, a pod waits rather than make the spread uneven. ScheduleAnyway only prefers an even spread.
 spread:
   machines: DoNotSchedule
   zones: ScheduleAnyway
-# These constraints replace those of `spread`.
+# If you set constraints here, `spread` is ignored.
 topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
@@ -92,14 +93,15 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# OpenShift assigns the ids itself, so runAsUser, runAsGroup and fsGroup are left out there. Give true, false or auto.
+# Whether the chart runs on OpenShift: true, false or auto. OpenShift assigns user and group ids itself, so the chart
+# leaves out runAsUser, runAsGroup and fsGroup there.
 openshift: auto
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001
   runAsGroup: 10001
   fsGroup: 10001
-  # Otherwise each start makes data and backups readable for the group.
+  # Without this policy, each start makes data and backups readable for the group.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 containerSecurityContext:
@@ -115,14 +117,15 @@ prepareJob:
     requests: {cpu: 10m, memory: 128Mi}
     limits: {memory: 256Mi}
 
-# The policy lets only the nodes reach the peer port. Both lists have the form of a NetworkPolicy's `from`, and an empty
-# list admits everybody. Agents connect from the machines' addresses, so they need an ipBlock.
+# The policy lets only the nodes reach the peer port. `clients` and `monitoring` have the form of a NetworkPolicy's
+# `from`, and an empty list admits everybody. Agents connect from the machines' addresses, so they need an ipBlock.
 networkPolicy:
   enabled: false
   clients: []
   monitoring: []
 
-# These two need the Prometheus Operator. The rules cover all clusters that a Prometheus reads, so enable them only once.
+# podMonitor and prometheusRule need the Prometheus Operator. The alert rules cover all clusters that a Prometheus
+# scrapes, so enable them in only one release.
 podMonitor: {enabled: false, interval: 15s, labels: {}}
 prometheusRule: {enabled: false, labels: {}}
 

@@ -1,7 +1,7 @@
 """Checks the settings and the number of nodes, and creates missing certificates before Helm changes anything.
 
 The Secrets and the ConfigMap that this program writes are not part of the release. Like the volumes, they therefore
-outlast a rollback and an uninstallation. Its argument is a `Plan` in JSON, and it writes files into the current folder.
+outlast a rollback and an uninstallation. The program takes a `Plan` in JSON, and writes files into the current folder.
 """
 
 import base64
@@ -27,7 +27,7 @@ TIMEOUT_S = 30
 
 @dataclass
 class Plan:
-    """What the release is about to install."""
+    """A description of the cluster that the release is about to install."""
 
     name: str
     namespace: str
@@ -73,7 +73,7 @@ class Kubernetes:
         return True
 
     def upload(self, secret: str, *patterns: str) -> None:
-        """Creates a Secret from files of the current folder. It never replaces one."""
+        """Creates a Secret from files of the current folder. An existing Secret is never replaced."""
         files = [file for pattern in patterns for file in Path().glob(pattern)]
         data = {file.name: base64.b64encode(file.read_bytes()).decode() for file in files}
         self.store("secrets", secret, data)
@@ -81,7 +81,7 @@ class Kubernetes:
 
     def _call(self, method: str, api: str, path: str, body: str | None = None) -> Any:
         account = Path(self._plan.account_folder)
-        # Since Python 3.13, the default context refuses the authorities of many older Kubernetes clusters.
+        # Since Python 3.13, the default context refuses the CA certificates of many older Kubernetes clusters.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(account / "ca.crt")
         host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
@@ -121,7 +121,7 @@ def certs(*arguments: str) -> str:
 
 
 def create_certificates(plan: Plan, kubernetes: Kubernetes) -> None:
-    """Creates certificates for all possible pods, so that the cluster can grow without the authority's key."""
+    """Creates certificates for all possible pods, so that the cluster can grow without the CA's private key."""
     admin = f"{plan.name}-admin"
     if not kubernetes.download(admin):
         if kubernetes.get("statefulsets", plan.name, "apis/apps/v1"):
@@ -161,7 +161,7 @@ def canonical(host: str) -> str:
 
 
 def check_members(plan: Plan, before: str) -> None:
-    """Exits unless the planned pods are exactly those that the running cluster has as members."""
+    """Exits unless the planned pods are exactly the pods that are members of the running cluster."""
     options = [f"--{role}={name.replace('POD', plan.pods[0])}" for role, name in plan.files.items()]
     command = ["coordctl", f"--endpoints={plan.endpoint}", *options, "member", "list", "-o", "json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -179,7 +179,7 @@ def check_members(plan: Plan, before: str) -> None:
 
 
 def record_nodes(plan: Plan, kubernetes: Kubernetes) -> None:
-    """Stores the number of nodes. An unchanged number needs no running cluster, so an upgrade can repair one."""
+    """Stores the number of nodes. Only a change needs a running cluster, so an upgrade can repair a broken one."""
     name = f"{plan.name}-members"
     record = kubernetes.get("configmaps", name)
     before = (record or {}).get("data", {}).get("nodes", "an unknown number of")

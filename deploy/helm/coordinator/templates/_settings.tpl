@@ -7,7 +7,7 @@
 {{- end -}}
 
 {{/*
-Returns the quota in bytes. A node needs 256 MiB and twice its state, and the trial of a backup needs another 64 MiB and
+Returns the quota in bytes. A node needs 256 MiB and twice its state, and verifying a backup needs another 64 MiB and
 twice the state. The default is at most an eighth of the memory, which leaves room for connections and watches.
 */}}
 {{- define "coordinator.quota" -}}

@@ -28,7 +28,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ toYaml $namespace }}
-  # No other level allows the machine's network and folders, so the agents don't share the nodes' namespace.
+  # Only this Pod Security level allows hostNetwork and hostPath, so the agents get a namespace of their own.
   labels: {pod-security.kubernetes.io/enforce: privileged}
 ---
 {{- end }}
@@ -58,7 +58,7 @@ spec:
       {{- include "coordinator.podFields" (pick .Values.agent "nodeSelector" "tolerations") }}
       securityContext:
         seccompProfile: {type: RuntimeDefault}
-      # Kubernetes creates a folder of the machine for root.
+      # Kubernetes creates a hostPath folder with root as its owner, so this container gives it to the agent's user.
       initContainers:
         - name: own-data
           {{- include "coordinator.image" . | nindent 10 }}
@@ -106,7 +106,7 @@ spec:
           configMap: {name: {{ $name }}}
         - name: certificate
           hostPath: {path: {{ quote .Values.agent.certificatePath }}, type: Directory}
-        # The id of the host and its registrations outlast the pod.
+        # The data is on the machine, so that the host's id and registrations outlast the pod.
         - name: data
           hostPath: {path: /var/lib/{{ $name }}, type: DirectoryOrCreate}
 {{- end }}

@@ -50,7 +50,7 @@ spec:
   commonName: {{ $name }} authority
   isCA: true
   duration: 87600h
-  # A new key would make all certificates invalid at once.
+  # Never rotate the CA's key, because that would make all certificates invalid at once.
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
   issuerRef: {name: {{ $name }}-self-signed}
 ---

@@ -1,4 +1,5 @@
-{{- /* A Job does this work because templates can't put a member's URI into a certificate, and a rollback renders none. */}}
+{{- /* A Job runs files/prepare.py. Templates can't do its work: they can't put a member's URI into a certificate,
+and a rollback does not render them. */}}
 {{- define "coordinator.prepareRights" -}}
 {{ include "coordinator.metadata" (dict "root" . "suffix" "-prepare") }}
   annotations:
@@ -47,7 +48,7 @@ kind: Job
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
-  # The log of a refusal stays for a day.
+  # Keep a failed Job for a day, so that its log can be read.
   ttlSecondsAfterFinished: 86400
   template:
     metadata:

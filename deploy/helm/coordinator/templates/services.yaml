@@ -5,7 +5,7 @@ kind: Service
 {{ include "coordinator.metadata" (dict "root" . "suffix" "-nodes") }}
 spec:
   clusterIP: None
-  # No node is ready until it has found the others.
+  # Publish unready pods too, because a node becomes ready only after it has found the other nodes.
   publishNotReadyAddresses: true
   selector: { {{- include "coordinator.selector" . -}} }
   ports: {{- include "coordinator.clientPorts" $withoutDns | nindent 4 }}
@@ -30,8 +30,8 @@ spec:
   ports: {{- include "coordinator.clientPorts" $withoutDns | nindent 4 }}
 {{- if .Values.gateways.dns.enabled }}
 ---
-# DNS has its own Service. It needs no login, so it must stay off a load balancer. Besides, Helm 3 drops one of two ports
-# with the same number when it adds them to an existing Service.
+# DNS has its own Service, because it has no authentication and so must not be exposed by a load balancer. Besides, Helm
+# 3 drops one of two ports with the same number when it adds them to an existing Service.
 apiVersion: v1
 kind: Service
 {{ include "coordinator.metadata" (dict "root" . "suffix" "-dns") }}

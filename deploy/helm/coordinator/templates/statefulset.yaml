@@ -10,9 +10,9 @@ kind: StatefulSet
 {{ include "coordinator.metadata" (dict "root" .) }}
 spec:
   serviceName: {{ $name }}-nodes
-  # This must agree with COORDINATOR_CLUSTER. Another number does not change the members.
+  # This number must agree with COORDINATOR_CLUSTER. Changing it does not add or remove members of the cluster.
   replicas: {{ .Values.replicaCount }}
-  # A single node has no majority, so it would never be ready, and the second would never start.
+  # Start all pods at once. Otherwise the second pod would wait for the first, which can't be ready without a majority.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { {{- $selector -}} }
@@ -23,7 +23,7 @@ spec:
       annotations: {{- merge $checksum .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      # The variables for the service `coordinator` would begin like those of settings.
+      # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
       enableServiceLinks: false
       securityContext: {{- include "coordinator.podSecurityContext" . | nindent 8 }}
       {{- include "coordinator.podFields" (pick .Values "imagePullSecrets" "serviceAccountName" "priorityClassName") }}
@@ -55,7 +55,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: COORDINATOR_CLUSTER
               value: "{{ join ",\\\n                " $members }}"
-            # A pod of another namespace may get the address of one of these.
+            # The token keeps clusters apart if a pod of another namespace gets a former address of one of these pods.
             - {name: COORDINATOR_CLUSTER_TOKEN, value: $(NAMESPACE)}
             # This is set when a member is added or replaced, so that a pod without data joins the others.
             - name: COORDINATOR_REJOIN
@@ -81,7 +81,7 @@ spec:
             httpGet: {path: /livez, port: monitoring}
             periodSeconds: 2
             failureThreshold: 300
-          # It does not depend on the others: a restart would not bring back a majority.
+          # Liveness does not depend on the other nodes, because a restart would not bring back a majority.
           livenessProbe:
             httpGet: {path: /livez, port: monitoring}
             periodSeconds: 10
@@ -89,8 +89,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: monitoring}
-            # An update continues when the old address of a pod has left DNS caches, which is after 30 s by default.
-            # Before Kubernetes 1.34, minReadySeconds has no effect with Parallel.
+            # This delay pauses a rolling update until the pod's old address has expired from DNS caches (30 s by
+            # default). minReadySeconds can't be used: before Kubernetes 1.34, it has no effect with Parallel.
             initialDelaySeconds: {{ .Values.dnsCacheSeconds }}
             periodSeconds: 2
             timeoutSeconds: 2
@@ -98,7 +98,7 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
           volumeMounts:
-            # A subPath would keep renewed certificates from the pod.
+            # Don't use subPath here, because the pod would not see renewed certificates.
             - {name: certificates, mountPath: /etc/coordinator, readOnly: true}
             - {name: data, mountPath: /var/lib/coordinator}
             - {name: backups, mountPath: /var/backups/coordinator}
