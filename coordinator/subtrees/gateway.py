@@ -32,7 +32,7 @@ def setup(host: Host) -> None:
 
 
 class SubtreeService:
-    """The methods for one user."""
+    """Implements the service's methods with the rights of one user."""
 
     def __init__(self, store: Store, node: UserNode) -> None:
         self._store = store
@@ -59,7 +59,7 @@ class SubtreeService:
             raise too_large("the number of keys", count, limit)
 
     async def read(self, call: Call, request: pb.ReadSubtreeRequest) -> pb.ReadSubtreeResponse:
-        """Returns a page."""
+        """Returns one page of keys and folders, with their metadata."""
         node, convert, count = self._node, Converter(self._node.limits), 0
         node.require_user()
         convert.check_size(request)
@@ -85,7 +85,7 @@ class SubtreeService:
         )
 
     async def write(self, call: Call, request: pb.WriteSubtreeRequest) -> pb.WriteSubtreeResponse:
-        """Writes a page."""
+        """Applies one page of changes. Plans it again if other writes change its keys meanwhile."""
         node = self._node
         node.require_user()
         self._check_count(len(request.changes))
@@ -118,7 +118,8 @@ class SubtreeService:
         try:
             await plan.check()
         except RequestError as error:
-            # Earlier clients rehearse a move as a copy, which needs more room: an error would stop them.
+            # Report a lack of space as refused keys, not as an error. Earlier clients dry-run a move as a copy, which
+            # needs more space, and an error would stop them.
             if error.status is not Status.RESOURCE_EXHAUSTED or error.reason == "LIMIT_EXCEEDED":
                 raise
             plan.refuse_writes(error.message)

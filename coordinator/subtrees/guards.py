@@ -22,7 +22,7 @@ _SESSION_ENDED = "its session has ended"
 
 
 class Refused(Exception):
-    """An item can't be written whole; the message says why."""
+    """An item can't be written with all its metadata; the message says why."""
 
 
 def require_removable(store: Store, kv: KeyValue) -> None:
@@ -32,7 +32,7 @@ def require_removable(store: Store, kv: KeyValue) -> None:
 
 
 def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns: bool) -> None:
-    """Checks that an item may be written. `returns`: it is an earlier version of the same key."""
+    """Checks that an item may be written. `returns` means that it restores an earlier version of the same key."""
     kind, session = kind_of(item), session_id(item.session)
     find = store.joinable if returns and TABLE[kind].returns else store.state.session
     for id in session, session_of(item.key):
@@ -45,7 +45,7 @@ def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns:
     if now is None or kind is Kind.INSTANCE:
         allowed = TABLE[kind].returns
     elif kind is Kind.LOCK:
-        allowed = bool(session)  # A contender that still exists has kept its place.
+        allowed = bool(session)  # A contender that still exists has kept its place in the queue.
     else:
         allowed = now.stamp is None or now.stamp.author != SYSTEM
     if not (returns and allowed):
@@ -53,7 +53,7 @@ def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns:
 
 
 def require_holder(store: Store, put: Put, now: KeyValue) -> None:
-    """Checks that a write over a lock leaves it with its holder."""
+    """Checks that overwriting a lock's key does not take the lock from its holder."""
     kind = store.kind_of(now)
     if kind in (Kind.LOCK, Kind.LOCKED):
         kept = put.session == now.session != 0 or (put.keep_session and kind is Kind.LOCKED)
@@ -62,7 +62,7 @@ def require_holder(store: Store, put: Put, now: KeyValue) -> None:
 
 
 def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -> None:
-    """Checks that a key may join a session: the owner can close that only while it may write all its keys."""
+    """Checks that a key may join a session. An owner can only close a session if it may write all the keys."""
     accounts, session = store.state.accounts, store.joinable(put.session)
     if session is None:
         raise Refused(_SESSION_ENDED)
@@ -74,7 +74,10 @@ def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -
 
 
 def authored(store: Store, user: UserNode, put: Put, owner: str) -> tuple[str, Put]:
-    """Returns in whose name a definition is written so that it gains no rights, and the write."""
+    """Returns the user in whose name to write a key, and the put to use.
+
+    Some keys, such as webhook definitions, act with their author's rights. Copying them must not give them more rights.
+    """
     accounts = store.state.accounts
     account, own = accounts.user(owner), accounts.user(user.user)
     if owner in ("", user.user) or (account is None and not accounts.enabled):
@@ -89,7 +92,8 @@ def authored(store: Store, user: UserNode, put: Put, owner: str) -> tuple[str, P
         raise Refused(f"it acts for {owner}, who is no user here: add that user first")
     if account is not None and accounts.rights(owner).missing(put) is None:
         return owner, put
-    # What the cluster itself creates acts for nobody, or for the owner that a webhook names.
+    # Fall back to SYSTEM as the author. Such a key acts with no user's rights, unless it is a webhook that names its
+    # owner.
     if put.key.startswith(WEBHOOKS):
         fields = (parse_object(put.value) or {}) | {"owner": owner}
         return SYSTEM, msgspec.structs.replace(put, value=msgspec.json.encode(fields))

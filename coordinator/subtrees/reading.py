@@ -29,15 +29,15 @@ from coordinator_common.subtrees.items import (
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
 UNREADABLE_ACL = (AclEntry(0, "digest", HIDDEN),)
-"""Stands for the ACL of a parent that the user may not read."""
+"""A placeholder for the ACL of a parent that the user may not read."""
 
 
 class Page(NamedTuple):
-    """Items in their order."""
+    """One page of items, sorted by `Item.place`."""
 
     items: list[Item]
     next: bytes
-    """Where the next page starts; empty: this is the last one."""
+    """The key at which the next page starts, or empty if this is the last page."""
 
 
 class Reader:
@@ -46,7 +46,10 @@ class Reader:
     def __init__(
         self, store: Store, user: UserNode, revision: int, *, reveal: bool = False
     ) -> None:
-        """`revision` 0: now. `reveal`: the items stay in this process, so ACLs keep their hashes."""
+        """A `revision` of 0 means the current revision.
+
+        With `reveal`, ACLs keep their password hashes, so the items must not leave this process.
+        """
         self._store = store
         self._user = user
         self._revision = revision or user.state.revision
@@ -55,7 +58,7 @@ class Reader:
         self._size = 0
 
     def page(self, selector: Selector, start: bytes = b"", limit: int = 0) -> Page:
-        """Returns the keys of a range from `start` on, and the folders in the range that begin among them."""
+        """Returns a page of a range's keys from `start` on, with the folders that sort into the same page."""
         self._user.require(Range(selector))
         if selector.end is None:
             return Page([self._key(kv) for kv in self._range(selector, 1).kvs], b"")
@@ -77,7 +80,8 @@ class Reader:
             if self._size >= PAGE_SIZE_BYTES:
                 ends.append(kv.key)
                 break
-        # A folder up to here that has any keys has one among those that were read.
+        # End the page at the first limit that was reached. Every non-empty folder before that point contains a key that
+        # was read, so no folder is missed.
         last = min(ends, default=None)
         sequences = dict(counters)
         for folder in {*sequences, *znodes}:
@@ -88,7 +92,7 @@ class Reader:
         return Page(items, b"" if last is None else last + b"\0")
 
     def keys(self, keys: Sequence[bytes]) -> Page:
-        """Returns some of these keys, which are in ascending order, and those of their parents that have no key now."""
+        """Returns a page of the given sorted keys, with the folders of parent znodes that currently have no key."""
         items: list[Item] = []
         seen: set[bytes] = set()
         for count, key in enumerate(keys):
@@ -127,7 +131,8 @@ class Reader:
     def _znode(self, kv: KeyValue) -> ZnodeDetails:
         znode = znode_of(kv)
         container = znode.ttl_ms == CONTAINER
-        # A container with a counter is removed while it has no children. Its counter comes with them, in its folder.
+        # A container whose counter is set gets removed as soon as it has no children. So report the counter only in the
+        # container's folder, which is written together with the children.
         waits = container and self._store.has_children(kv.key, self._revision)
         return ZnodeDetails(
             acl=self._shown(znode.acl),

@@ -1,7 +1,7 @@
 """Opens the session of a key with a TTL again, so that the key can be restored.
 
-The session gets its old id. So keys that shared it share it again, and a repeated request opens no second session.
-If the key is not written after all, the leader ends the session again.
+The session gets its old id. So keys that were in one session stay together, and a repeated request opens no second
+session. If the key is not written after all, the leader ends the session again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lists the keys that one revision has changed, and what has become of them."""
+"""Lists the keys that one revision has changed, and the current state of each key."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAGE_SIZE_BYTES = 256 * 1024
 
 
 def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
-    # A range says whether the revision is in the future.
+    # This read only serves to fail if the revision is in the future.
     reached = store.state.range(Range(Selector(b"\0"), revision))
     batches = reached if isinstance(reached, Failure) else store.state.batches(revision, 1)
     if isinstance(batches, Failure):
@@ -59,6 +59,7 @@ async def list_changes(
             and may_use_session(session),
         )
     page.next = end if end < len(events) else 0
-    # Memory may have been freed during a pause, and with it the last changes of keys.
+    # Check that the revision is still in history. A compaction during a pause may have dropped the records of the keys'
+    # last changes.
     _events_of(store, request.revision)
     return page

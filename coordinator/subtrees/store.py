@@ -26,7 +26,10 @@ CONTENDERS_SEARCHED = 16
 
 
 class Store:
-    """For `Host.shared`. It checks no rights: the parent of a user's keys may be none of them."""
+    """A view of the state that all users share through `Host.shared`.
+
+    It checks no rights, because a copy also depends on parent keys that the user may not read.
+    """
 
     def __init__(self, host: Host) -> None:
         self.acting_as = host.acting_as
@@ -42,7 +45,7 @@ class Store:
 
     @property
     def znode_prefix(self) -> bytes:
-        """That of the tree of znodes, or the one at which it will be mounted."""
+        """The prefix at which the znode tree is mounted, or will be mounted."""
         return self.state.znodes.prefix or self._setting
 
     def path_of(self, key: bytes) -> bytes | None:
@@ -60,12 +63,18 @@ class Store:
         return isinstance(found, RangeResult) and bool(found.kvs)
 
     def leaves_new_acl(self, kv: KeyValue) -> bool:
-        """Returns whether `setACL` has given an implied znode this key, whose deletion would not take the ACL back."""
+        """Returns whether deleting a key would leave its ACL in place.
+
+        That happens if `setACL` created the key for an implied znode (a parent without a key) that still has children.
+        """
         without_data = kv.znode and kv.znode.aversion and kv.znode.mzxid < kv.create_revision
         return bool(without_data) and self.has_children(kv.key, 0)
 
     def outlives_session(self, kv: KeyValue, revision: int = 0) -> bool:
-        """Returns whether a key was locked by a session of Consul that releases its keys. `revision` 0: now."""
+        """Returns whether a key is locked by a Consul session that releases its keys instead of deleting them.
+
+        A `revision` of 0 means the current revision.
+        """
         if not (kv.session and kv.lock_index):
             return False
         found = self.state.range(Range(Selector(record_key(kv.session)), revision))
@@ -73,11 +82,14 @@ class Store:
         return any(not record_in(each).deletes for each in records)
 
     def session_of(self, kv: KeyValue, revision: int) -> int:
-        """Returns the session without which a key of that revision can't return; 0: there is none."""
+        """Returns the session that is needed to restore a key from that revision, or 0 if none is needed."""
         return 0 if self.outlives_session(kv, revision) else kv.session or session_of(kv.key)
 
     def reopenable(self, id: int) -> Session | None:
-        """Returns a session that gave keys a TTL, if it ended for lack of keys less than that TTL ago."""
+        """Returns an ended session that can be opened again, or None.
+
+        Such a session provided the TTL of keys, and ended less than one TTL ago because it had no keys left.
+        """
         if (ended := self.state.ended_ttl(id)) is None:
             return None
         session = ended.session
@@ -104,11 +116,11 @@ class Store:
         return kind_of(Item(kv.key, kv.value, details, signed_id(kv.session)))
 
     def has_contenders(self, key: bytes) -> bool:
-        """Returns whether a key is the znode of a lock that is in use. Its recipes expect that to stay."""
+        """Returns whether a key is the znode of a lock that is in use. Lock recipes need that znode to stay."""
         return self.path_of(key) is not None and self._is_contended(key)
 
     def is_queue(self, parent: bytes) -> bool:
-        """Returns whether a lock of ours or of etcd is in use there. Any key below it would hold up its contenders."""
+        """Returns whether `parent` is a native or etcd lock in use. A new key below it would block its contenders."""
         others = b"/system/", self.znode_prefix + b"/"
         return not (parent + b"/").startswith(others) and self._is_contended(parent)
 
@@ -128,7 +140,7 @@ class Store:
         return acts_for_author(key, value, self._curator)
 
     def owner_of(self, kv: KeyValue) -> str:
-        """Returns for whom a version of a key acts, as in `Details.author`."""
+        """Returns the user with whose rights a version of a key acts, as in `Details.author`."""
         if kv.stamp and kv.stamp.author == SYSTEM and (named := named_owner(kv.key, kv.value)):
             return named if self.state.accounts.owns(named, kv.create_revision) else UNKNOWN_AUTHOR
         return self.author_at(kv.key, kv.mod_revision)
@@ -139,6 +151,6 @@ class Store:
         return {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
 
     async def mount(self, user: UserNode) -> None:
-        """Mounts the tree, as the first client of ZooKeeper's protocol does. Raises RequestError."""
+        """Mounts the znode tree, as the first client of ZooKeeper's protocol does. Raises RequestError."""
         if not self.state.znodes.prefix and self.state.version >= RESTORING_VERSION:
             await mount(self._node, self._setting, user.timing.deadline())

@@ -55,7 +55,7 @@ from coordinator_common.printing import spell_key
 from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails
 
 VERSIONS_SEARCHED = 16
-"""How many changes of a znode are searched for the hashes that a file lacks."""
+"""How many changes of a znode are searched for the ACL password hashes that an imported file lacks."""
 
 TEXT_LEFT_OUT = (
     "it is left out, as its policy, role or auth method has changed or is gone: use Consul's API"
@@ -70,7 +70,7 @@ _OLD_VERSION = (
 
 
 class Outcome(enum.IntEnum):
-    """The numbers and meanings are those of `coordinator.v1.WriteSubtreeResponse.Outcome`."""
+    """The outcome of a change. The values match `coordinator.v1.WriteSubtreeResponse.Outcome`."""
 
     SAME = 0
     CREATED = 1
@@ -108,7 +108,7 @@ class Mode:
     move: bool = False
     origin_revision: int = 0
     blind: bool = False
-    """Put every key, whatever is there; it stays in its session. The right to write is enough for that."""
+    """Whether to write each key regardless of its current value, keeping its session. It needs no right to read."""
 
 
 class _Content(Struct, frozen=True, gc=False):
@@ -121,7 +121,7 @@ class _Content(Struct, frozen=True, gc=False):
 
 
 class Plan:
-    """The transaction for some changes. Its conditions hold while all that it was decided by is unchanged."""
+    """Builds the transaction for a list of changes. The transaction fails if a key that the plan relied on changes."""
 
     def __init__(self, store: Store, user: UserNode, mode: Mode) -> None:
         self._store = store
@@ -133,25 +133,28 @@ class Plan:
         self.outcomes: list[Outcome] = []
         self.notes: dict[int, str] = {}
         self.revisions: list[int] = []
-        """Those that `run` has made."""
+        """The revisions that `run` has written."""
         self._owned: dict[str, list[tuple[Compare, Put]]] = {}
-        """The definitions that are written in the names of other users."""
+        """The puts to make in other users' names, by user, for keys that act with their author's rights."""
         self._changes: list[Change] = []
         self._znodes: list[SavedZnode] = []
         self._folders: list[SavedFolder] = []
         self._folders_change = False
         self._acls: dict[bytes, tuple[Acl, ...] | None] = {}
-        """Of the keys that are written; None: that of a put."""
+        """The new ACL of each key that is written. None means that the write sets no ACL, like a plain put."""
         self._closed: bytes | None = None
         """The last folder that was refused."""
         self._next_key = b""
-        """The first key from the present change on."""
+        """The key of the current change or, if that is a folder, of the next change that is not a folder."""
         self._acl_bytes = 0
         self._new_children: defaultdict[bytes, set[bytes]] = defaultdict(set)
-        """By the key of their parent. Only while counters can't be written: each one advances that of its parent."""
+        """The znodes that the plan creates, by their parent's key. Each advances its parent's sequence counter.
+
+        This is only filled while the cluster's state version is too old to write counters directly.
+        """
 
     async def add(self, changes: Sequence[Change]) -> None:
-        """Decides on changes, which are in the order of their items. Raises RequestError for missing rights."""
+        """Plans changes, which must be sorted by `Item.place`. Raises RequestError for missing rights."""
         slicer = TimeSlicer(self._user.user)
         for change in changes if self._store.state.version < RESTORING_VERSION else ():
             if slicer.due:
@@ -171,7 +174,7 @@ class Plan:
             self._refuse_deletes()
 
     def _refuse_deletes(self) -> None:
-        """A key that is to be deleted may have the only copy of a value that could not be written."""
+        """Refuses all deletes, because their keys may hold the only copy of a value that could not be written."""
         kept = set()
         for place, outcome in enumerate(self.outcomes):
             if outcome is Outcome.DELETED:
@@ -203,18 +206,18 @@ class Plan:
                 )
 
     async def check(self) -> None:
-        """Raises the RequestError that `run` would meet now, and changes nothing."""
+        """Raises the RequestError that `run` would raise now, and changes nothing."""
         for user, txn in self._transactions():
             await user.rehearse(Write(txn))
 
     def refuse_writes(self, why: str) -> None:
-        """Marks all changes that need room as refused."""
+        """Marks all changes that need space as refused."""
         for place, outcome in enumerate(self.outcomes):
             if outcome in (Outcome.CREATED, Outcome.CHANGED):
                 self.outcomes[place], self.notes[place] = Outcome.REFUSED, why
 
     async def run(self) -> int | None:
-        """Returns the last revision; None if keys have changed since they were looked at. Raises RequestError."""
+        """Applies the plan. Returns the last revision, or None if keys changed since planning. Raises RequestError."""
         transactions, revision = self._transactions(), self._user.state.revision
         if self._owned:
             await self.check()
@@ -259,7 +262,11 @@ class Plan:
         return [put for pairs in self._owned.values() for _, put in pairs]
 
     def _transactions(self) -> list[tuple[UserNode, Txn]]:
-        """A transaction has one author. So other owners get one each, and the deletes then come last."""
+        """Returns the transactions to run, each with its author.
+
+        A transaction has a single author, so each other owner gets a separate transaction. In that case, the deletes
+        move to a final transaction.
+        """
         user, compares, ops = self._user, tuple(self.compares), tuple(self.ops)
         owned = self._owned_puts()
         self.check_size()
@@ -282,10 +289,13 @@ class Plan:
         return [(user, self._with_details(Txn(compares, ops), self._folders)), *later]
 
     def _of_owner(self, owner: str, earlier: Sequence[Put]) -> tuple[UserNode, Txn]:
-        """`earlier`: the znodes of the first transaction, with which their folders have got their ACLs."""
+        """Returns the author and the transaction for the keys of another owner.
+
+        `earlier` has the znodes of the first transaction, which has already set the ACLs of their folders.
+        """
         user, pairs = self._store.acting_as(owner).node, self._owned[owner]
         puts = [put for _, put in pairs]
-        # The znode of a folder may only come to exist with these keys.
+        # Include the folders again, because a folder's znode may not exist until these keys are written.
         folders = [
             each
             for each in self._folders
@@ -326,7 +336,7 @@ class Plan:
         if self._mode.move and change.origin is not None:
             user.require(DeleteRange(Selector(change.origin)))
             if (origin := user.state.get(change.origin)) is None:
-                return Outcome.SAME  # Moved by an earlier attempt, or deleted.
+                return Outcome.SAME  # The origin was already moved or deleted.
             if origin.mod_revision != item.revision or origin.key == item.key:
                 return Outcome.STALE
             guards.require_removable(self._store, origin)
@@ -480,18 +490,18 @@ class Plan:
         self._acls[put.key] = None if saved is None else saved.acl
 
     def _owner_of(self, change: Change) -> str:
-        """Returns for whom an item is to act; empty: for whoever writes it."""
+        """Returns the user with whose rights an item should act. An empty string means the user who writes it."""
         item, origin = change.item, change.origin
         if not self._store.acts_for_author(item.key, item.value or b""):
             return ""
         if item.details.author or origin is None or item.revision <= 0:
             return item.details.author
-        # It was plain data where it came from.
+        # The item was plain data at its origin, so it names no author. Use the user who last wrote the origin.
         self._user.require(Range(Selector(origin)))
         return self._store.author_at(origin, item.revision)
 
     def _keeps_owner(self, now: KeyValue, owner: str) -> bool:
-        """Returns False if the user can give a key back to its owner, who does not have it now."""
+        """Returns False if the key should be rewritten to restore `owner` as its owner, which only root can do."""
         accounts = self._store.state.accounts
         can = accounts.enabled and accounts.user(owner) is not None and self._user.rights.root
         return not can or self._store.owner_of(now) == owner
@@ -503,7 +513,7 @@ class Plan:
     # --- znodes -----------------------------------------------------------------------------------
 
     def _znode(self, change: Change) -> tuple[SavedZnode | None, bool]:
-        """Returns what a key gets as a znode, and whether it has that already."""
+        """Returns the znode metadata to write, if any, and whether the key already has that metadata."""
         key, wanted = change.item.key, change.item.details.znode
         if wanted is None:
             return None, True
@@ -513,7 +523,7 @@ class Plan:
                 raise Refused(_NO_ZNODE_HERE)
             return None, True
         if wanted.acl:
-            # The result depends on the present ACL.
+            # Require the right to read, because the outcome reveals something about the current ACL.
             self._user.require(Range(Selector(key)))
         entry = self._store.state.znodes.entry(path)
         acl = self._new_acl(change, wanted, entry)
@@ -544,7 +554,10 @@ class Plan:
     def _new_acl(
         self, change: Change, details: ZnodeDetails, entry: ZnodeWithData | None
     ) -> tuple[Acl, ...] | None:
-        """Returns the ACL to set; None: that of a put. Only root widens one, by a change that expects its revision."""
+        """Returns the ACL to set, or None to leave the ACL as a plain put would.
+
+        Only an exact change can widen an ACL, and only if `_may_change` allows that.
+        """
         present = () if entry is None else entry.znode.acl
         if (
             details.hidden
@@ -570,7 +583,7 @@ class Plan:
         return self._user.rights.root or acls.allows(acl, acls.Permit.ADMIN, ())
 
     def _acl_of(self, change: Change, details: ZnodeDetails) -> tuple[Acl, ...]:
-        """Returns the ACL of an item as it is stored."""
+        """Returns an item's ACL in the form in which the state stores it."""
         if details.hidden:
             details = self._revealed(change, details)
         stored = acls.to_store(_as_stored(details), ()) if details.acl else ()
@@ -579,7 +592,10 @@ class Plan:
         return stored
 
     def _revealed(self, change: Change, hidden: ZnodeDetails) -> ZnodeDetails:
-        """Takes the hashes from the origin; for a file, from the last version of the znode that looks the same."""
+        """Returns znode metadata with the hidden password hashes filled in from the item's origin.
+
+        An item from a file has no origin, so its hashes come from the znode's latest version with a matching ACL.
+        """
         item, state = change.item, self._store.state
         origin = item.key if change.origin is None else change.origin
         selector = with_prefix(origin) if item.is_folder else Selector(origin)
@@ -593,7 +609,7 @@ class Plan:
             if (znode := read(self._mode.origin_revision, reveal=True)) is not None:
                 return znode
         else:
-            # A folder has no history, but its first key has.
+            # A folder has no history, so search the revisions of its first key.
             changes = state.changes(Selector(self._next_key if item.is_folder else origin))
             assert not isinstance(changes, Failure)
             past = [kv.mod_revision - 1 for kv, _ in islice(changes, VERSIONS_SEARCHED) if kv]
@@ -612,7 +628,7 @@ class Plan:
         path = self._store.path_of(znode) if key.endswith(b"/") else None
         writable = self._user.rights.missing(DeleteRange(with_prefix(key))) is None
         if wanted.acl and not writable:
-            # The outcome shows whether this is the present ACL.
+            # Require the right to read, because the outcome reveals whether this is the current ACL.
             self._user.require(Range(with_prefix(key)))
         acl = self._parent_acl(change, wanted, znode, path)
         counter = dict(state.sequence_counters(Selector(key), 1)).get(key, 0)
@@ -636,7 +652,10 @@ class Plan:
     def _parent_acl(
         self, change: Change, details: ZnodeDetails, key: bytes, path: bytes | None
     ) -> tuple[Acl, ...] | None:
-        """Returns the ACL to set for the znode of a folder, which is then no key; None: it is protected well enough."""
+        """Returns the ACL to set on a folder's znode, or None if its current ACL is strict enough.
+
+        An ACL is only set on an implied znode, which has no key of its own.
+        """
         if not details.acl:
             return None
         if path is None:
@@ -651,7 +670,7 @@ class Plan:
         ):
             return None
         if details.acl == UNREADABLE_ACL and change.origin is None and present:
-            return None  # The parent is above the keys of who exported it, and is still protected.
+            return None  # The exporting user could not read this ACL, and the parent still has one.
         wanted = self._acl_of(change, details)
         if acls.is_within(present, wanted):
             return None
