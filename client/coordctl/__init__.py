@@ -36,7 +36,8 @@ def main() -> None:
         from coordctl.commands import root
         from coordctl.options import StandardError
 
-        # Loads the command, too. If this word is the value of an option, the right one is loaded later.
+        # Import the requested command here too. If the word that looks like a command is really an option's value, the
+        # right command is imported later.
         root.commands.get(next((word for word in sys.argv[1:] if word in root.commands), ""))
 
     signal.signal(signal.SIGINT, interrupted)
@@ -44,7 +45,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the locale can't encode are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
-    # The warnings of the library may quote what others have written, too.
+    # The library's warnings may quote untrusted text, so print them with the same escaping as errors.
     logging.lastResort = StandardError(logging.WARNING)
     # On Windows, click would replace `*`, `~` and `$NAME` in keys and values, even in quoted ones.
     root(prog_name="coordctl", windows_expand_args=False)

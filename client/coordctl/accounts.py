@@ -53,8 +53,8 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
 def login(name: str | None, password_file: BinaryIO | None) -> None:
     """Logs in, so that later commands and programs need no password.
 
-    The token is stored in a file that only you can read, for the nodes in --endpoints. It is valid until it expires, or
-    until the password is changed.
+    Stores a login token for the nodes in --endpoints, in a file that only you can read. The token is valid until it
+    expires or the password is changed.
     """
     given, password = options().credentials
     name = name or given or os.environ.get(USER_VARIABLE)
@@ -129,7 +129,10 @@ def auth_status() -> None:
 @keys_options
 @shared_options
 def explain(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
-    """Shows whether a user may access keys, and why: explain ann read /shop/ --prefix, or ann --register payments."""
+    """Shows whether a user may access keys, and why.
+
+    Examples: `coordctl auth explain ann read /shop/ --prefix` and `coordctl auth explain ann --register payments`.
+    """
     asked = chosen(access, key, **keys)
     with options().connect() as client:
         for permission in asked.permissions(asked.layout(client)):
@@ -158,7 +161,11 @@ def user() -> None:
 
 @user.command("add")
 @click.argument("name", type=arguments.text)
-@click.option("--no-password", is_flag=True, help="The user needs a client certificate.")
+@click.option(
+    "--no-password",
+    is_flag=True,
+    help="Add the user without a password, for use with a client certificate or an API token.",
+)
 @password_file
 @shared_options
 def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> None:
@@ -191,7 +198,7 @@ def change_password(name: str, password_file: BinaryIO | None) -> None:
     """Changes the password of a user, who then has to log in again."""
     password = read_password(password_file, f"New password of {name}", new=True)
     with options().connect() as client:
-        # The cluster would accept the change and store no password, as etcd does.
+        # Refuse here, because the cluster, like etcd, would report success without storing the password.
         if not client.get_user(name).has_password:
             raise click.UsageError(
                 "this user was added without a password, and can't get one: "
@@ -243,7 +250,7 @@ def grant_role(name: str, role: str) -> None:
 @click.argument("role", type=arguments.text)
 @shared_options
 def revoke_role(name: str, role: str) -> None:
-    """Takes a role from a user."""
+    """Revokes a role from a user."""
     with options().connect() as client:
         client.revoke_role(name, role)
     report(f"{name} no longer has the role {role}", user=name, role=role)
@@ -254,7 +261,7 @@ def revoke_role(name: str, role: str) -> None:
 
 @click.group()
 def role() -> None:
-    """Adds, changes and lists roles, and what they may do."""
+    """Adds, changes and lists roles and their permissions."""
 
 
 @role.command("add")
@@ -271,7 +278,7 @@ def add_role(name: str) -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def delete_role(name: str) -> None:
-    """Deletes a role, and takes it from all users."""
+    """Deletes a role, and revokes it from all users."""
     with options().connect() as client:
         client.delete_role(name)
     report(f"deleted role {name}", role=name)
@@ -290,7 +297,7 @@ def list_roles() -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def get_role(name: str) -> None:
-    """Shows what a role may do, each line as `role grant` and `role revoke` accept it."""
+    """Shows a role's permissions. Each line can be passed as arguments to `role grant` or `role revoke`."""
     with options().connect() as client:
         found, layout = client.get_role(name), layout_of(client)
         names = service_names(client)
@@ -305,7 +312,7 @@ def get_role(name: str) -> None:
 
 
 def typed_services(keys: dict[str, Any]) -> dict[str, str]:
-    """Returns the services in the options of `role grant` or `role revoke` as they were typed, by portable name."""
+    """Maps the portable name of each service in --register and --discover to the name that the user typed."""
     return {portable_service(name): name for name in (*keys["register"], *keys["discover"])}
 
 
@@ -316,10 +323,12 @@ def typed_services(keys: dict[str, Any]) -> dict[str, str]:
 @keys_options
 @shared_options
 def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
-    """Lets a role access keys: grant ROLE --app shop, or grant ROLE read-write /shop/ --prefix.
+    """Grants a role access to keys.
 
-    An option that names a purpose only adds rights. ACCESS and KEY replace the role's permission for exactly these
-    keys, and a warning says what that takes away.
+    Examples: `coordctl role grant ROLE --app shop` and `coordctl role grant ROLE read-write /shop/ --prefix`.
+
+    Options such as --app only add rights. In contrast, ACCESS and KEY replace the role's existing permission for
+    exactly the same keys, and a warning names any access that the role loses.
     """
     granted = chosen(access, key, **keys)
     with options().connect() as client:
@@ -339,7 +348,7 @@ def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None
 
 
 def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
-    """Warns of access that a role has lost although the command did not name it; returns it as a field for JSON."""
+    """Warns about access that a role has lost as a side effect, and returns that access as a JSON field."""
     for each in lost:
         warn(f"this took away {each} from the role {name}, which had it in the same permission")
     return {"taken_away": lost} if lost else {}
@@ -352,7 +361,7 @@ def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
 @keys_options
 @shared_options
 def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
-    """Takes a permission from a role. The arguments are those with which it was granted; ACCESS may be left out."""
+    """Revokes a permission from a role. Pass the same arguments as to `role grant`; ACCESS is optional."""
     if key is None:
         access, key = None if access is None else Access.READ_WRITE.value, access
     elif access not in ACCESS.choices:

@@ -62,7 +62,7 @@ def session_id(value: str | int) -> int:
 
 
 def is_utf8(text: str) -> bool:
-    """Returns whether text can be encoded. Arguments that are not UTF-8 contain surrogates, which can't."""
+    """Returns whether text can be encoded as UTF-8. Python turns invalid bytes in arguments into surrogates."""
     try:
         text.encode()
     except UnicodeEncodeError:

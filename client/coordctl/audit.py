@@ -26,7 +26,7 @@ AUDIT = calls.method_of(pb.AuditRequest, pb.AuditResponse)
 COLUMNS = ("time", "node", "event", "user", "client", "what", "result", "count")
 UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 FROM_KEY = b"\0"
-"""The end of a selector of all keys from one on."""
+"""The `range_end` of a key range that has no upper bound."""
 _PERIOD = re.compile(r"(\d{1,9})([smhd])")
 
 
@@ -38,7 +38,7 @@ class Found(NamedTuple):
 
 
 def since(value: str) -> int:
-    """Returns the time, in milliseconds since 1970, of `2h` (two hours ago) or of a date with or without a time."""
+    """Converts a period such as `2h` (two hours ago), or a date with an optional time, to milliseconds since 1970."""
     try:
         if period := _PERIOD.fullmatch(value):
             time = datetime.now(UTC) - timedelta(**{UNITS[period[2]]: int(period[1])})
@@ -58,28 +58,30 @@ def since(value: str) -> int:
     default="",
     type=arguments.text,
     metavar="NAME",
-    help="Only entries of this user, or about it.",
+    help="Show only entries that this user caused or that concern this user.",
 )
 @click.option(
     "--prefix",
     default="",
     type=arguments.key,
     metavar="KEY",
-    help="Only entries about keys with this prefix.",
+    help="Show only entries about keys with this prefix.",
 )
 @click.option(
     "--since",
     "since_ms",
     type=since,
     metavar="2h|TIME",
-    help="Only entries of the last 30s, 15m, 2h or 7d, or since a time like 2026-01-31T08:00.",
+    help="Show only entries from a recent period, such as 30s, 15m, 2h or 7d, or since a time, such as "
+    "2026-01-31T08:00.",
 )
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @shared_options
 def audit(user: str, prefix: bytes, since_ms: int | None, as_json: bool) -> None:
     """Shows logins, denials and administrative calls from the audit logs of all nodes, in order of time.
 
-    Needs the role root if authentication is on. Nodes that can't be reached are named. Exits with 4 if none can.
+    Needs the role root if authentication is on. Unreachable nodes are reported on standard error. Exits with 4 if no
+    node can be reached.
     """
     if as_json:
         options().output = "json"
@@ -102,7 +104,7 @@ def audit(user: str, prefix: bytes, since_ms: int | None, as_json: bool) -> None
 
 
 def nodes(client: Client) -> dict[str, str]:
-    """Returns the client address of each node by its name; the endpoints, if no node knows the others."""
+    """Returns each node's client address by node name. Falls back to the endpoints if no members can be listed."""
     try:
         found = {one.name: one.client_address for one in client.members() if one.client_address}
     except (errors.Unavailable, errors.DeadlineExceeded):
@@ -119,11 +121,11 @@ class Log:
         self.error = ""
         """Why the node did not answer."""
         self.damaged = 0
-        """Lines that the node could not read."""
+        """The number of log lines that the node could not read."""
         self._client = client
 
     def search(self, request: pb.AuditRequest) -> Iterator[Found]:
-        """Yields the matching entries in order of time, as far as the node can be reached."""
+        """Yields the matching entries in order of time. Sets `error` and stops if the node is unreachable."""
         part = pb.AuditRequest()
         part.CopyFrom(request)
         address = calls.parse_endpoint(self.address)
@@ -142,7 +144,7 @@ class Log:
 
 
 def problems_json(logs: list[Log]) -> dict[str, Any]:
-    """Returns what is missing in the list of entries."""
+    """Returns the JSON fields that report unreachable nodes and damaged log lines."""
     return {
         "unavailable": [{"node": log.name, "error": log.error} for log in logs if log.error],
         "damaged_lines": sum(log.damaged for log in logs),

@@ -11,6 +11,7 @@ def ask(
 ) -> Reply:
     """Makes a call. Raises CoordinatorError.
 
-    `safe`: a repeated call has the same reply. Otherwise, a reply that is lost raises OutcomeUnknown.
+    `safe` means that the call may be retried, because a retry gets the same reply. If it is False, a lost reply raises
+    OutcomeUnknown.
     """
     return client._connection.call(method, request, safe=safe)

@@ -31,7 +31,9 @@ def cert() -> None:
     """Revokes certificates on all nodes. `coordinator certs` creates them."""
 
 
-@cert.command("revoke", short_help="Revokes certificates for good, and ends their connections.")
+@cert.command(
+    "revoke", short_help="Revokes certificates permanently, and closes their connections."
+)
 @click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
 @click.option(
     "--serial",
@@ -39,17 +41,20 @@ def cert() -> None:
     type=arguments.text,
     multiple=True,
     metavar="HEX",
-    help="Serial number of a certificate whose file is lost, as openssl prints it; counts for all authorities.",
+    help="Revoke the certificate with this serial number, as openssl prints it. Use this if the file is lost. The "
+    "number matches certificates from every CA.",
 )
 @click.option(
-    "--force", is_flag=True, help="Revoke it although a member uses it, and so cut that off."
+    "--force",
+    is_flag=True,
+    help="Revoke a certificate even if a member uses it, which disconnects that member from the cluster.",
 )
 @shared_options
 def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> None:
-    """Revokes the certificates in FILE for good, on all nodes, and ends their connections.
+    """Permanently revokes the certificate in each FILE on all nodes, and closes the connections that use it.
 
-    Exits with 1 unless every member confirms that. If the key of a certificate is beside it, a copy goes to the folder
-    `revoked` there, and `coordinator certs` won't renew it.
+    Exits with 1 unless every member confirms the revocation. If a certificate's private key is in the same folder, the
+    certificate is copied to the subfolder `revoked`, so that `coordinator certs` won't renew it.
     """
     found = {file: _read(file) for file in files}
     names = {each.id: each.name[:NAME_LENGTH_MAX] for each, _ in found.values()}
@@ -106,7 +111,7 @@ def list_revoked() -> None:
 
 
 def _read(file: Path) -> tuple[Identity, bytes]:
-    """Returns the first certificate in a file, also in PEM."""
+    """Returns the identity and the PEM text of the first certificate in a file."""
     with file.open("rb") as opened:
         content = opened.read(FILE_SIZE_BYTES_MAX)
     try:
@@ -119,13 +124,13 @@ def _read(file: Path) -> tuple[Identity, bytes]:
         )
     if not revoked.ID.fullmatch(found.id):
         raise errors.InvalidArgument(f"the serial number in {file} is too long")
-    # The file may also hold a private key.
+    # Return only the certificate, because the file may also hold a private key.
     begin, end = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
     return found, begin + content.partition(begin)[2].partition(end)[0] + end + b"\n"
 
 
 def _check_not_own(ids: Collection[str]) -> None:
-    """Whoever revokes keeps a way in."""
+    """Refuses to revoke the caller's own certificate or its issuers, which would lock the caller out."""
     tls = options().tls
     if tls is None or not tls.cert_file:
         return
@@ -145,7 +150,11 @@ def _check_not_own(ids: Collection[str]) -> None:
 def _check_members(
     members: Sequence[ExaminedMember], ids: Collection[str], force: bool
 ) -> set[str]:
-    """Returns the members that use one of the certificates. Raises InvalidArgument if that is a mistake."""
+    """Returns the members that use one of the certificates.
+
+    Raises InvalidArgument if no member checks certificates, if the cluster would lose its majority, or if a member
+    would be cut off and `force` is not set.
+    """
     if not any(_may_check(each.vitals) for each in members):
         raise errors.InvalidArgument(
             f"no member asks for certificates, as none has {' or '.join(TRUSTING)}"
@@ -189,12 +198,15 @@ def _key(id: str) -> bytes:
 
 
 def _may_check(vitals: Vitals | None) -> bool:
-    """Returns False if a member is known to ask nobody for a certificate."""
+    """Returns False if a member is known to require certificates from neither clients nor peers."""
     return vitals is None or not vitals.complete or not files_of(vitals).keys().isdisjoint(TRUSTING)
 
 
 def _await_members(client: Client, revision: int, cut_off: Collection[str]) -> dict[str, str]:
-    """Waits until the members refuse what was revoked up to a revision; returns why some may not, by name."""
+    """Waits until the members enforce all revocations up to a revision, or until the timeout.
+
+    Returns an explanation for each member that has not confirmed them, by member name.
+    """
     deadline = time.monotonic() + options().timeout_s
     while True:
         late, old = {}, {}

@@ -17,7 +17,7 @@ from coordinator_client import ChannelMessage
 @click.argument("message", required=False, type=arguments.raw)
 @shared_options
 def publish(channel: bytes, message: bytes | None) -> None:
-    """Sends a message to everyone who has subscribed to a channel now.
+    """Sends a message to the current subscribers of a channel.
 
     If MESSAGE is missing or -, it is read from standard input.
     """
@@ -34,7 +34,7 @@ def publish(channel: bytes, message: bytes | None) -> None:
     "patterns",
     multiple=True,
     type=arguments.key,
-    help="Subscribe to all channels that match, such as 'news.*'. May be given several times.",
+    help="Subscribe to all channels that match this pattern, such as 'news.*'. May be given several times.",
 )
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
 @shared_options
@@ -79,7 +79,7 @@ def show_message(message: ChannelMessage) -> None:
 @click.argument("pattern", required=False, type=arguments.key)
 @shared_options
 def list_channels(pattern: bytes | None) -> None:
-    """Lists the channels that are in use, or those that match a pattern."""
+    """Lists the channels that are in use. With PATTERN, lists only the matching channels."""
     with options().connect() as client:
         found = client.channels(pattern)
     printer = options().printer

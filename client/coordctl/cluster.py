@@ -66,8 +66,8 @@ def member_row(one: Member) -> tuple[object, ...]:
 def add(name: str, peer_address: str) -> None:
     """Adds a member as a learner, which does not vote yet.
 
-    It listens for other members at PEER_ADDRESS (host:port). Start its node with `coordinator serve --join`, and
-    promote it once it has caught up.
+    The new member listens for other members at PEER_ADDRESS (host:port). Start its node with `coordinator serve
+    --join`, and promote it once it has caught up.
     """
     with options().connect() as client:
         added = client.add_member(name, peer_address)
@@ -81,8 +81,8 @@ def add(name: str, peer_address: str) -> None:
 def replace(member: str, peer_address: str | None) -> None:
     """Removes a member that lost its data, and adds a learner with its name.
 
-    PEER_ADDRESS is by default that of the old member. Then start its node with an empty data folder and --rejoin; it
-    becomes a voter when it has caught up. A majority of the voters must run.
+    PEER_ADDRESS defaults to the old member's address. Afterwards, start the node with an empty data folder and
+    --rejoin; it becomes a voter when it has caught up. A majority of the voters must be running.
     """
     with options().connect() as client:
         try:
@@ -103,7 +103,7 @@ def replace(member: str, peer_address: str | None) -> None:
         if old.connected and old.client_address:
             raise errors.RequestRefused(f"{old.name} runs and is connected: stop its node first")
         address = peer_address or old.peer_address
-        # What the cluster would refuse only after the removal.
+        # Check the address first, because the cluster would only refuse it after the old member was removed.
         if parse_endpoints(address) != (address,):
             raise errors.InvalidArgument("PEER_ADDRESS must be one host:port")
         if any(one.peer_address == address and one is not old for one in members):
@@ -132,7 +132,9 @@ def show_added(what: str, added: Member, before_secret: str) -> None:
 
 @member.command("promote")
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
-@click.option("--wait", is_flag=True, help="Wait until it has caught up, for at most --timeout.")
+@click.option(
+    "--wait", is_flag=True, help="Wait until the learner has caught up, for at most --timeout."
+)
 @shared_options
 def promote(member: str, wait: bool) -> None:
     """Makes a learner a voter. Fails if the learner has not caught up with the log."""
@@ -143,7 +145,9 @@ def promote(member: str, wait: bool) -> None:
 @member.command("remove")
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.option(
-    "--force", is_flag=True, help="Remove it even if the remaining voters have no quorum now."
+    "--force",
+    is_flag=True,
+    help="Remove the member even if the remaining voters have no quorum now.",
 )
 @shared_options
 def remove(member: str, force: bool) -> None:
@@ -187,7 +191,7 @@ def move_leader(target: str | None) -> None:
 
 @click.group(short_help="Completes an upgrade that has kept the old format.")
 def upgrade() -> None:
-    """Completes an upgrade during which the setting hold_format has kept the old format."""
+    """Completes an upgrade in which the setting hold_format has kept the cluster on the old data format."""
 
 
 @upgrade.command("finalize")
@@ -195,12 +199,12 @@ def upgrade() -> None:
 def finalize() -> None:
     """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
 
-    Fails, and changes nothing, while a member is down, or knows fewer formats than another. Does nothing if the
-    cluster already uses the newest format.
+    Fails without changing anything if a member is down, or does not support the newest format that another member
+    supports. Does nothing if the cluster already uses the newest format.
     """
     with options().connect() as client:
         format = client.finalize_upgrade()
-        # A node of the earlier release knows no newer format, so it reports that there is nothing to do.
+        # Ask all members, because a node of the earlier release knows no newer format and reports success.
         known = {
             each.name: each.vitals.format_max for each in examined_members(client) if each.vitals
         }
@@ -226,11 +230,11 @@ def snapshot() -> None:
 @click.argument("file", type=click.Path(dir_okay=False))
 @shared_options
 def save(file: str) -> None:
-    """Saves the state, with everything that was written before the call, to FILE.
+    """Saves a snapshot of the cluster to FILE. The snapshot includes all writes completed before this command.
 
     Progress goes to standard error. FILE appears once the snapshot is complete, its checksum is correct, and it is on
-    disk. Only you can read it (mode 600), as it holds secrets. --timeout limits the wait for each piece. Needs the role
-    root, or the role backup and the right to read all keys.
+    disk. Only you can read it (mode 600), as it holds secrets. --timeout limits the wait for each chunk of data, not
+    the whole download. Needs either the role root, or both the role backup and the right to read all keys.
     """
     printed_s = 0.0
 

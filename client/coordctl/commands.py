@@ -97,7 +97,7 @@ PARTS = {
         "config_history:rollback",
     )
 }
-"""Commands of a group that other modules define."""
+"""Subcommands that are defined outside their group's module, by the name of the group."""
 
 
 def _load(place: str) -> Any:
@@ -106,7 +106,7 @@ def _load(place: str) -> Any:
 
 
 class _Commands(UserDict[str, Any]):
-    """Imports a command when it is used, as all of them together take longer than most do their work."""
+    """Imports each command on first use, because importing all commands takes longer than running most of them."""
 
     def __getitem__(self, name: str) -> Any:
         if isinstance(place := self.data[name], str):
@@ -127,7 +127,7 @@ class _ByTask(KnowsHabits, ErrorExits):
         formatter.write_paragraph()
         formatter.write_heading("Commands")
         for heading, names in TASKS.items():
-            # A narrow terminal wraps the sentences instead of cutting them.
+            # Pass no length limit, so that a narrow terminal wraps the descriptions instead of truncating them.
             rows = [
                 (name.ljust(width), self.commands[name].get_short_help_str(sys.maxsize))
                 for name in names

@@ -19,9 +19,9 @@ from coordinator_client import Client, errors
 from coordinator_common.printing import spell_key
 
 TIMEOUT_S = 1.0
-"""For each call, and for the search of further keys."""
+"""The timeout of each call, and the time after which no further page of keys is fetched."""
 KEYS_MAX = 200
-"""The most keys and folders that are offered."""
+"""The maximum number of keys and folders that are offered."""
 
 Find = Callable[[Client, click.Context, str], Iterable[str]]
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
@@ -50,9 +50,9 @@ def _from_cluster(find: Find) -> Complete:
 def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
     """Returns the keys that begin with what was typed, up to the next slash."""
     prefix, ends_at = os.fsencode(typed), monotonic() + TIMEOUT_S
-    found: dict[bytes, bytes] = {}  # with the first key of each
+    found: dict[bytes, bytes] = {}  # Maps each candidate to the first key that starts with it.
     after, more = b"", True
-    # With a delimiter, the node would count all children, however many there are.
+    # Page without a delimiter, which would make the node count all children, however many there are.
     while more and len(found) < KEYS_MAX and not (found and monotonic() > ends_at):
         page = client.range(
             prefix, prefix=True, keys_only=True, local=True, limit=KEYS_MAX, start_after=after
@@ -63,18 +63,19 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
             # Skips the rest of a folder.
             after = max(kv.key, kv.key[:end] + b"\xff") if end else kv.key
         more = page.more
-    # Shells insert what all candidates begin with, and a space if there is only one.
+    # A shell inserts the common prefix of all candidates, plus a space if there is only one. So add a candidate to
+    # prevent a wrong insertion if the list is incomplete, and the space after a single folder.
     if more:
         found[prefix] = prefix
     elif len(found) == 1:
         found |= {key: key for key in found.values()}
-    # What must be escaped can't be passed to the shell.
+    # Leave out keys that need escaping, because they can't be passed to the shell.
     return [text for key in found if (text := spell_key(key)).encode() == key]
 
 
 @_from_cluster
 def services(client: Client, context: click.Context, typed: str) -> Iterable[str]:
-    """Returns the names of the services as they were registered; a portable one only if it alone fits."""
+    """Returns each service's registered name, or its portable name if the registered name does not match `typed`."""
     names = service_names(client, local=True)
     found = client.services(local=True)
     return [names[each] if names[each].startswith(typed) else each for each in found]
@@ -93,7 +94,7 @@ def members(client: Client, context: click.Context, typed: str) -> Iterable[str]
 
 
 class Bash(BashComplete):
-    """Unlike click's own, this keeps words with a colon whole, such as endpoints, and quotes what it inserts."""
+    """Completion for bash that, unlike click's, does not split words at colons, and quotes what it inserts."""
 
     source_template = """\
 %(complete_func)s() {
@@ -112,11 +113,11 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
     def complete(self) -> str:
         line = os.environ.get("_TYPED_LINE")
         if line is None:
-            # From a shell that has loaded click's script.
+            # The shell has loaded click's completion script instead of ours.
             return super().complete()
         for quote in ("", "'", '"'):
             try:
-                # The dot makes a word of an empty one.
+                # Append a dot, so that the last word survives the split even if it is empty.
                 _, *words, last = shlex.split(f"{line}.{quote}")
             except ValueError:
                 continue
@@ -128,7 +129,7 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
         return ""
 
     def _line_of(self, item: CompletionItem, typed: str, quote: str) -> str:
-        """bash replaces only the end of a word, after a colon or an open quote."""
+        """Formats a candidate for bash, which replaces only the part of a word after a colon or an open quote."""
         rest = str(item.value)[len(typed) :]
         escaped = re.sub(r"[^\w/.,:=@%+-]", lambda found: f"{quote}\\{found[0]}{quote}", rest)
         return f"{item.type},{os.environ.get('_TYPED_END', '')}{escaped}"

@@ -85,7 +85,7 @@ def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
 @click.argument("application", type=arguments.text, required=False)
 @shared_options
 def list_documents(application: str | None) -> None:
-    """Lists all documents, or those of one application."""
+    """Lists configuration documents. With APPLICATION, lists only that application's documents."""
     with options().connect() as client:
         prefix = ROOT if application is None else prefix_of(application)
         kvs = client.range(prefix, prefix=True).kvs
@@ -135,21 +135,27 @@ def list_documents(application: str | None) -> None:
     "--profile",
     type=arguments.text,
     multiple=True,
-    help="Several, also with commas: the last one wins.",
+    help="An active profile. Repeat the option or use commas for several profiles; later profiles take precedence.",
 )
 @_label_option
-@click.option("--next", "early", is_flag=True, help="With the next versions of documents.")
+@click.option(
+    "--next",
+    "early",
+    is_flag=True,
+    help="Use the new versions of documents that are being rolled out.",
+)
 @click.option(
     "--platform",
     type=click.Choice(list(PLATFORMS)),
     default=NO_PLATFORM,
-    help="The cloud platform on which the program runs, for parts that depend on it.",
+    help="The cloud platform on which the program runs. It activates the sections of documents that apply only to "
+    "that platform.",
 )
 @shared_options
 def show(
     application: str, profile: tuple[str, ...], label: str, early: bool, platform: str
 ) -> None:
-    """Prints what a program gets, and from which document each value is."""
+    """Prints the merged settings that a program gets, and the document that each value comes from."""
     profile = split_profiles(profile)
     if not all(profile):
         raise click.BadParameter("a profile is empty", param_hint="--profile")
@@ -188,7 +194,7 @@ def faults(application: str) -> None:
     with options().connect() as client:
         kvs = client.range(faults_of(application), prefix=True).kvs
     reports = (json_object(kv.value) for kv in kvs)
-    # Anybody may write there.
+    # Skip malformed reports, because clients can write anything to these keys.
     found = [
         each
         for each in reports
@@ -217,7 +223,7 @@ def _written(key: str, revision: int) -> None:
 
 
 def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
-    """Returns the place of a document, with its format, and its text, however it was saved. Raises InvalidArgument."""
+    """Returns `place` with the file's format, and the file's text decoded from its encoding. Raises InvalidArgument."""
     place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
     if place.format not in FORMATS:
         raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
@@ -228,7 +234,7 @@ def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
 
 
 def _read_schema(file: BinaryIO) -> str:
-    """Returns the text of a schema, however it was saved. Raises InvalidArgument."""
+    """Returns the text of a schema, decoded from the file's encoding. Raises InvalidArgument."""
     try:
         return decode(file.read())
     except InvalidDocument as error:
@@ -236,7 +242,9 @@ def _read_schema(file: BinaryIO) -> str:
 
 
 _format_option = click.option(
-    "--format", type=click.Choice(FORMATS), help="By default, the extension of FILE."
+    "--format",
+    type=click.Choice(FORMATS),
+    help="The format of the document. By default, it is taken from the extension of FILE.",
 )
 
 
@@ -248,9 +256,12 @@ _format_option = click.option(
 @_format_option
 @shared_options
 def put(application: str, file: BinaryIO, profile: str, label: str, format: str | None) -> None:
-    """Writes a document. A file that can't be read is refused, and line ends and encodings are made uniform.
+    """Stores FILE as a configuration document.
 
-    Warns if another document of the profile hides its values, or if an empty file replaces a document.
+    A file that can't be parsed is refused. Line endings and the encoding are normalized.
+
+    Warns if another document of the same profile overrides this document's values, or if an empty file replaces a
+    document.
     """
     place, text = _read_file(file, Place(application, profile, label, format or ""))
     entries = {}
@@ -285,10 +296,10 @@ def _find_document(client: Client, application: str, profile: str, label: str) -
 @click.argument("file", type=click.File("rb"), required=False)
 @_profile_option
 @_label_option
-@click.option("--delete", is_flag=True, help="Let the document have no schema any more.")
+@click.option("--delete", is_flag=True, help="Remove the document's schema.")
 @shared_options
 def schema(application: str, file: BinaryIO | None, profile: str, label: str, delete: bool) -> None:
-    """Gives a document a JSON Schema, which all later versions must fit."""
+    """Gives a document a JSON Schema, against which all later versions are validated."""
     if (file is None) != delete:
         raise click.UsageError("give either FILE or --delete")
     with options().connect() as client:
@@ -308,20 +319,21 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     "--percent",
     type=arguments.percent,
     metavar="PERCENT",
-    help="The share of instances that get it. 100: all programs get it, which ends the rollout.",
+    help="The percentage of instances that get the new version. At 100, all programs get it and the rollout ends.",
 )
 @click.option(
     "--instances",
     multiple=True,
     metavar="NAME=VALUE",
     callback=arguments.pairs,
-    help="Instances with this label get it, too. Several: with all of them.",
+    help="Also give the new version to instances with this label. If the option is repeated, an instance must have "
+    "all the labels.",
 )
-@click.option("--cancel", is_flag=True, help="Nobody gets it; the rollout ends.")
+@click.option("--cancel", is_flag=True, help="End the rollout and discard the new version.")
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="With --percent 100: replaces the document even if that undoes changes since the rollout began.",
+    help="With --percent 100, replace the document even if that undoes changes made since the rollout began.",
 )
 @shared_options
 def rollout(
@@ -336,8 +348,8 @@ def rollout(
 ) -> None:
     """Gives a new version of a document to some programs first, and later to all.
 
-    FILE is only needed to begin. If the document has changed since then, and the new version lacks that change,
-    --percent 100 is refused and shows the difference.
+    FILE is only needed to start a rollout. If the document has changed since then, and the new version lacks that
+    change, --percent 100 is refused and shows the difference.
     """
     with options().connect() as client:
         document = _find_document(client, application, profile, label)
@@ -368,7 +380,7 @@ def rollout(
 
 
 def _refuse_to_undo(client: Client, document: KeyValue, revision: int, following: str) -> None:
-    """Raises RequestRefused if a next version lacks changes of its document since a revision."""
+    """Raises RequestRefused if the new version `following` lacks changes made to the document after `revision`."""
     if document.mod_revision <= revision:
         return
     earlier = client.history(document.key, limit=1, before_revision=revision + 1)

@@ -30,7 +30,10 @@ HISTORY_TIMEOUT_S = 30.0
 
 
 _document_option = click.option(
-    "--document", type=arguments.key, metavar="KEY", help="Only this document."
+    "--document",
+    type=arguments.key,
+    metavar="KEY",
+    help="Limit the command to the document with this key.",
 )
 
 
@@ -74,7 +77,7 @@ def _event(version: KeyVersion) -> Event:
 
 
 def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields all changes since the last compaction, from a node whose release has no history of a prefix."""
+    """Yields all changes since the last compaction through a watch, for older nodes without prefix history."""
     status = client.status()
     start = status.compacted_revision + 1
     with client.watch(
@@ -87,11 +90,11 @@ def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
                 yield batch
 
 
-@click.command(short_help="Prints who changed a configuration, when, and what.")
+@click.command(short_help="Prints the change history of an application's configuration.")
 @click.argument("application", type=arguments.text)
 @shared_options
 def history(application: str) -> None:
-    """Prints who changed the configuration of an application, when, and what; the newest change first."""
+    """Prints the changes to an application's configuration, newest first, with their authors and times."""
     with options().connect() as client:
         batches = list(_batches(client, application))[::-1]
     printer = options().printer
@@ -121,7 +124,7 @@ def history(application: str) -> None:
 @_document_option
 @shared_options
 def diff(application: str, before: int, after: int, document: bytes | None) -> None:
-    """Prints what differs between two revisions; without AFTER, between a revision and now."""
+    """Prints how an application's configuration differs between two revisions. AFTER defaults to the current one."""
     _check_document(application, document)
     with options().connect() as client:
         found = differences(
@@ -144,7 +147,10 @@ def diff(application: str, before: int, after: int, document: bytes | None) -> N
 
 
 class _Rollback(click.Command):
-    """Refuses a document in `--key`, which earlier releases took. Ignoring it would roll back all documents."""
+    """Refuses a document's key in `--key`, which is how earlier releases selected a document.
+
+    Ignoring the option would roll back all documents.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         keys = [value for name, value in pairwise(args) if name == "--key"]
@@ -157,23 +163,23 @@ class _Rollback(click.Command):
         return super().parse_args(ctx, args)
 
 
-@click.command(cls=_Rollback, short_help="Restores an application as it was at a revision.")
+@click.command(cls=_Rollback, short_help="Rolls an application's configuration back to a revision.")
 @click.argument("application", type=arguments.text)
 @click.argument("revision", type=arguments.number)
 @_document_option
 @shared_options
 def rollback(application: str, revision: int, document: bytes | None) -> None:
-    """Restores an application as it was at a revision, in one transaction.
+    """Rolls an application's configuration back to a revision, in one transaction.
 
-    Changes nothing, and exits with 1, if a version of that revision is no longer kept. Deleted documents of sessions
-    don't return.
+    Changes nothing and exits with 1 if history no longer has a document's version at that revision. Deleted documents
+    that belonged to a session are not restored.
     """
     _check_document(application, document)
     with options().connect() as client:
         now = _read(client, application, document)
         sessions = {kv.key: kv.session for kv in now}
         then = _read(client, application, document, revision)
-        # A document of a session would return without it, and never end.
+        # Skip deleted documents that had a session: they would be restored without it, and never expire.
         lasting = [kv for kv in then if not kv.session or kv.key in sessions]
         changes = differences(_entries(now), _entries(lasting))
         operations = [

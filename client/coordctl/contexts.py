@@ -24,7 +24,7 @@ def context() -> None:
 def set_context(name: str) -> None:
     """Creates the context NAME, or changes it, from the options of this command.
 
-    With --context, it begins as a copy of that one. An empty option removes its value.
+    With --context, NAME starts as a copy of the given context. An option with an empty value removes that setting.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument("a name has 1 to 63 letters, digits, dots, dashes and underscores")
@@ -50,7 +50,7 @@ def set_context(name: str) -> None:
 @click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
 @shared_options
 def use(name: str | None) -> None:
-    """Makes NAME the context of commands that are given no endpoints; without NAME, none."""
+    """Makes NAME the default context, for commands that are given no endpoints. Without NAME, clears the default."""
     stored = ContextFile()
     if name:
         stored.find(name)

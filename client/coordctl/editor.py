@@ -41,9 +41,9 @@ _LINE_END = re.compile(rb"\r?\n")
 def edit(key: bytes) -> None:
     """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
 
-    The key keeps its session, its ACL, its flags and its line ends. If the value did not end with a line break, the one
-    that editors add is removed. Feature flags, documents and services are checked as by their own commands. If your
-    text can't be written, it stays in a file, which the error names.
+    The key keeps its session, ACL and flags, and the value keeps its line endings. If the value had no final newline, a
+    newline added by the editor is removed. Feature flags, configuration documents and service definitions are validated
+    before they are written. If the write fails, your text is kept in a file, which the error names.
     """
     with options().connect() as client:
         found = client.range(key)
@@ -64,7 +64,7 @@ def edit(key: bytes) -> None:
             raise
         shutil.rmtree(file.parent, ignore_errors=True)
         if result is not None:
-            # The write has succeeded, even if the user may not read the keys beside it.
+            # The write has succeeded, so ignore errors here, such as a missing right to read related keys.
             with contextlib.suppress(errors.CoordinatorError):
                 _warn_of_effects(client, old, value, result.revision)
     printer = options().printer
@@ -78,7 +78,7 @@ def edit(key: bytes) -> None:
 
 
 def _file_name(key: bytes) -> str:
-    """Returns a name that ends like the key, by which editors choose the syntax."""
+    """Returns a file name with the same ending as the key, so that the editor can choose the syntax highlighting."""
     name = re.sub(rb"[^\w.-]", b"_", key.rpartition(b"/")[2]).decode()
     return name[-NAME_LENGTH_MAX:].lstrip(".-") or "value"
 
@@ -107,7 +107,7 @@ def _run_editor(file: Path) -> None:
 
 
 def _edited(text: bytes, before: bytes) -> bytes:
-    """Returns a saved file without what editors change unasked."""
+    """Returns the saved text without the editor's automatic changes to the BOM, final newline and line endings."""
     if not before.startswith(codecs.BOM_UTF8):
         text = text.removeprefix(codecs.BOM_UTF8)
     binary = b"\0" in before
@@ -148,7 +148,7 @@ def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) ->
 
 
 def _keep_if_changed(file: Path, before: bytes) -> None:
-    """Names the file if it has text of the user. Otherwise removes it, but not what an editor has saved beside it."""
+    """Prints the file's path if the user changed it. Otherwise deletes the file, but keeps other files beside it."""
     with contextlib.suppress(OSError):
         if file.read_bytes() == before:
             file.unlink()

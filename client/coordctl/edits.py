@@ -1,4 +1,4 @@
-"""Writes that keep a key in its session, or warn when they take it out.
+"""Functions that write a key without detaching it from its session, or that warn when they do detach it.
 
 A plain put detaches a key from its session, which a person who only changes the value does not intend.
 """
@@ -28,7 +28,7 @@ ATTEMPTS_MAX = 10
 
 
 def session_of(client: Client, key: str | bytes) -> int:
-    """Returns the session that owns a key; 0: none. Raises PermissionDenied."""
+    """Returns the session that owns a key, or 0 if it has no session. Raises PermissionDenied."""
     found = client.range(key, prefix=False, keys_only=True).kvs
     return found[0].session if found else 0
 
@@ -69,7 +69,7 @@ def put_keeping_session(
 
 
 def commit_with_warnings(client: Client, nested: Nested) -> TxnResult:
-    """Runs a transaction as it is written, and warns of each key that a put without `session` takes out of one."""
+    """Runs a transaction unchanged, and warns about each key that a put without `session` detaches from its session."""
     sessions = {}
     for key in set(_plain_puts(nested)):
         with contextlib.suppress(PermissionDenied):
@@ -84,7 +84,7 @@ def commit_with_warnings(client: Client, nested: Nested) -> TxnResult:
 
 
 def _plain_puts(nested: Nested, result: TxnResult | None = None) -> Iterator[bytes]:
-    """Yields the keys of the puts without `session`; with a result, of those that were executed."""
+    """Yields the keys of the puts without `session`. If `result` is given, only executed puts count."""
     operations = (*nested.then, *nested.otherwise)
     if result is not None:
         operations = tuple(nested.then if result.succeeded else nested.otherwise)

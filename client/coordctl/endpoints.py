@@ -14,7 +14,7 @@ ResultT = TypeVar("ResultT")
 
 
 def compare_endpoints(client: Client, timeout_s: float) -> str:
-    """Returns a message if the endpoints serve different clusters. A node without a majority serves none."""
+    """Returns a message if the endpoints serve different clusters. A node without a majority is ignored."""
     connection, endpoints = client._connection, client.endpoints
     if len(endpoints) == 1:
         return ""
@@ -23,7 +23,7 @@ def compare_endpoints(client: Client, timeout_s: float) -> str:
 
 
 def at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
-    """Like `map`, with a thread for each address. Unlike those of an executor, they don't delay an exit by Ctrl-C."""
+    """Like `map`, but with a daemon thread for each address. An executor's threads would delay the exit on Ctrl-C."""
 
     def run(address: str, result: Future[ResultT]) -> None:
         try:

@@ -70,19 +70,19 @@ from coordinator_common.printing import json_text
 
 PART_FLAGS = 100
 PART_SIZE_BYTES = 1024 * 1024
-"""What an import writes in one transaction, if one request can't hold all flags."""
+"""The limits for each transaction of an import that is too large for one request."""
 DAY_S = 86_400
 ON_OFF: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
-"""The definition of a new flag that was given none."""
+"""The default definition of a new flag."""
 
 
 @click.group()
 def flag() -> None:
-    """Changes what running programs do: feature flags."""
+    """Creates, switches and rolls out feature flags."""
 
 
 def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
-    """Returns the keys with a prefix that the user may read; raises PermissionDenied if it may read none."""
+    """Returns the readable keys with a prefix. Raises PermissionDenied if the user may read no key there."""
     try:
         return list(client.range_all(prefix, prefix=True))
     except PermissionDenied:
@@ -91,7 +91,7 @@ def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
 
 
 def read_flags(client: Client) -> FlagTable[KeyValue]:
-    """Returns all flags that the user may read. Those with a wrong definition are as they were before."""
+    """Returns all flags that the user may read. An invalid definition is replaced by the last valid one in history."""
     table = FlagTable[KeyValue]()
     table.replace(read_readable(client, ROOT))
     for name in table.lost():
@@ -114,7 +114,7 @@ def report_fault(name: str, fault: str | None) -> None:
 
 
 def change(name: str, edit: Callable[[Definition], Definition]) -> None:
-    """Changes a flag, but not its switch."""
+    """Edits a flag's definition, without switching the flag on or off."""
     with options().connect() as client:
         edited = edit_flag(client, name, edit)
     off = edited.after.state == ENABLED and switched_off(edited.after) is not None
@@ -138,8 +138,9 @@ def show_written(
 ) -> None:
     """Prints the result of a write.
 
-    `stopped` says why the write has stopped the flag's schedule. `gets` is what users get after a switch, and `reduced`
-    is what they get after a definition that has taken the on variant away from some of them.
+    `stopped` says why the write has stopped the flag's schedule. `gets` describes the variants that users get after the
+    flag was switched on or off. `reduced` describes them if a new definition has taken the `on` variant away from some
+    users.
     """
     printer = options().printer
     details = {"stopped": stopped, "switched_off": stays_off, "gets": gets or reduced}
@@ -162,19 +163,19 @@ def show_written(
     "--stale",
     type=click.FloatRange(min=0),
     metavar="DAYS",
-    help="Only flags that can probably be deleted: unchanged for so many days, and not evaluated since then, or the "
-    "same for all users.",
+    help="List only flags that can probably be deleted: they have not changed for DAYS days, and either were not "
+    "evaluated in that time or give all users the same value.",
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
-    """Lists all flags, with what their users get."""
+    """Lists all flags, and the variants that users get."""
     with options().connect() as client:
         table = read_flags(client)
         try:
             uses = list(client.range_all(use.ROOT, prefix=True))
         except PermissionDenied:
             if stale is not None:
-                # Flags in use would look stale.
+                # Without the evaluation times, flags that are in use would look stale.
                 raise
             uses = []
         times = {kv.key.removeprefix(use.PREFIX): use.read_time(kv.value) for kv in uses}
@@ -197,7 +198,7 @@ def list_flags(stale: float | None) -> None:
 
 
 def is_stale(client: Client, found: Flag, evaluated_s: float | None, before_s: float) -> bool:
-    """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
+    """Returns whether a flag is unchanged since `before_s`, and is either constant or unused since then."""
     if not found.constant and (evaluated_s or 0.0) >= before_s:
         return False
     (last,) = client.history(ROOT + found.key, limit=1)
@@ -236,11 +237,13 @@ def show(name: str) -> None:
 @click.argument("definition", required=False, type=arguments.text)
 @shared_options
 def put(name: str, definition: str | None) -> None:
-    """Creates flag NAME, or replaces its definition, which is JSON; with -, it is read from standard input.
+    """Creates flag NAME, or replaces its definition. DEFINITION is JSON, or - to read it from standard input.
 
-    Without DEFINITION, it is a new flag with the values on and off, which is off. A flag that is switched off stays
-    so, and a schedule that was stopped starts only if the definition changes it. But the definition replaces what
-    `flag on` and `flag rollout` have set, and the command tells you if users lose the on variant.
+    Without DEFINITION, creates a boolean flag with the variants `on` and `off`, whose default is `off`.
+
+    A flag that was switched off stays off, and a stopped schedule restarts only if the definition changes the schedule.
+    But the definition overwrites the changes of `flag on` and `flag rollout`, and the command tells you if users lose
+    the `on` variant.
     """
     with options().connect() as client:
         if definition is None:
@@ -270,9 +273,9 @@ def put(name: str, definition: str | None) -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def on(name: str) -> None:
-    """Switches flag NAME on: its rule and its rollout apply again. Without these, everybody gets the on variant.
+    """Switches flag NAME on, so that its targeting rule and its rollout apply again.
 
-    That is the variant named on, or else the one that is true.
+    If the flag has neither, all users get the variant named `on`, or else the variant whose value is true.
     """
     switch(name, True)
 
@@ -282,13 +285,15 @@ def on(name: str) -> None:
 @click.option(
     "--variant",
     type=arguments.text,
-    help="What everybody gets.  [default: the variant named off, or else the one that is false]",
+    help="The variant that all users get.  [default: the variant named off, or else the variant whose value is "
+    "false]",
 )
 @shared_options
 def off(name: str, variant: str | None) -> None:
-    """Switches flag NAME off: everybody gets the off variant, whatever the defaults of the programs are.
+    """Switches flag NAME off: all users get the `off` variant, regardless of the defaults in the programs' code.
 
-    The rule and the percentage are kept for `flag on`. Scheduled steps are removed. It also works in a full cluster.
+    The targeting rule and the rollout percentage are kept, so that `flag on` can restore them. Scheduled rollout steps
+    are removed. The command works even if the cluster is out of space.
     """
     switch(name, False, variant)
 
@@ -303,17 +308,21 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 @click.argument("name", type=arguments.text)
 @click.argument("percent", type=arguments.percent)
 @click.option(
-    "--variant", type=arguments.text, help="What these users get.  [default: as before, or on]"
+    "--variant",
+    type=arguments.text,
+    help="The variant to roll out.  [default: the variant of the existing rollout, or on]",
 )
 @click.option(
-    "--resume", is_flag=True, help="Starts the steps above PERCENT of a stopped schedule again."
+    "--resume",
+    is_flag=True,
+    help="Restart a stopped schedule, with those of its steps that are above PERCENT.",
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
-    """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users.
+    """Gives a variant of flag NAME to PERCENT of the users. Raising the percentage only adds users.
 
-    Lowering it, or setting it to 0, removes all scheduled steps. If the on variant is also the flag's default, the off
-    variant becomes the default.
+    Lowering the percentage, or setting it to 0, removes all scheduled steps. If you roll out the `on` variant while it
+    is also the flag's default, the `off` variant becomes the default.
     """
 
     def edit(definition: Definition) -> Definition:
@@ -325,7 +334,7 @@ def rollout(name: str, percent: float, variant: str | None, resume: bool) -> Non
         changed = msgspec.structs.replace(changed, variant=variant or before.variant)
         default = definition.default_variant
         if default == changed.variant == variant_for(definition, on=True):
-            # After `flag on`, the other users would get the same variant.
+            # `flag on` may have made this variant the default, so users outside the rollout would get it too.
             default = variant_for(definition, on=False) or default
         return msgspec.structs.replace(definition, rollout=changed, default_variant=default)
 
@@ -347,7 +356,7 @@ def disable(name: str) -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def enable(name: str) -> None:
-    """Enables flag NAME again, as it was."""
+    """Enables flag NAME again after `flag disable`."""
     change(name, lambda definition: msgspec.structs.replace(definition, state=ENABLED))
 
 
@@ -360,11 +369,11 @@ def enable(name: str) -> None:
     multiple=True,
     callback=arguments.pairs,
     metavar="NAME=VALUE",
-    help="An attribute of the user; JSON such as 17 or true, or else text.",
+    help="An attribute of the user. VALUE is parsed as JSON, such as 17 or true, or else taken as text.",
 )
 @shared_options
 def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
-    """Shows which value of flag NAME a user gets, and why. USER is its id."""
+    """Shows which value of flag NAME a user gets, and why. USER is the user's id."""
     found = read_flag(name)
     result = found.evaluate(id, {key: read_value(text) for key, text in attribute.items()})
     if result.error is not None:
@@ -404,10 +413,10 @@ def delete(name: str) -> None:
 @click.argument("file", type=click.File("rb"))
 @shared_options
 def import_flags(file: BinaryIO) -> None:
-    """Writes the flags in FILE, a file of flagd in JSON or YAML; - is standard input.
+    """Imports the flags from FILE, which has flagd's format in JSON or YAML. Use - for standard input.
 
-    Flags with the same names are replaced; those that are switched off stay so, as do stopped schedules. What the file
-    says beyond its flags is listed on standard error.
+    Existing flags with the same names are replaced, but switched-off flags stay off and stopped schedules stay stopped.
+    Parts of the file that are not imported are listed on standard error.
     """
     try:
         found = read_flagd(file.read())
@@ -465,7 +474,8 @@ def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
             size_bytes = len(each.value)
         parts[-1].append(each)
     for part in parts:
-        # Without conditions, `otherwise` never runs, but its rights and limits are checked.
+        # Check all parts before writing any. Without conditions, `otherwise` never runs, but its rights and limits are
+        # checked.
         client.txn().otherwise(*part).commit()
     for number, part in enumerate(parts):
         try:
@@ -485,9 +495,10 @@ def report_left_out(descriptions: Iterable[str]) -> None:
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
 @shared_options
 def export(file: str) -> None:
-    """Prints all flags as a file of flagd, or saves them to FILE with mode 600.
+    """Prints all flags in flagd's format, or saves them to FILE with mode 600.
 
-    Rollouts become rules. Their steps and gates are left out, and listed on standard error.
+    Rollouts are converted to targeting rules. Their scheduled steps and gates are left out, and listed on standard
+    error.
     """
     with options().connect() as client:
         table = read_flags(client)

@@ -23,7 +23,7 @@ from coordinator_common.diagnosis.rules import Diagnosis, Finding, summarize
 
 STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
 STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
-"""Those whose findings `status` prints: they explain its table."""
+"""The checks whose findings `status` prints, because they explain its table."""
 STYLES = {"critical": "bold red", "warning": "yellow", "info": "", "ok": "green"}
 
 EXIT_CODES = {"ok": 0, "warning": 1, "critical": 2}
@@ -37,11 +37,11 @@ EXIT_UNKNOWN = 3
 def status(digest: bool) -> None:
     """Shows the status of every member, and says if there is no majority.
 
-    Exits with 4 if none replies, and with 1 if the endpoints belong to different clusters.
+    Exits with 4 if no member replies, and with 1 if the endpoints belong to different clusters.
 
-    FORMAT is that of the state and the journal. With TLS, EXPIRES is the day on which the first of the member's
-    certificates does. Very old releases report neither. In JSON, `majority` is whether a majority runs and has a
-    leader; null if no node answers.
+    FORMAT is the version of the data format of the state and the journal. With TLS, EXPIRES is the earliest expiry date
+    of the member's certificates. Very old releases report neither column. In JSON, `majority` says whether a majority
+    of the voters is running and has a leader; it is null if no node answers.
     """
     with options().connect() as client:
         found = survey(client, digest=digest)
@@ -53,7 +53,7 @@ def status(digest: bool) -> None:
         majority = None if found.diagnosis is None else not lost
         printer.json({"members": list(map(answer_json, found.answers)), "majority": majority})
     else:
-        # New columns come last, as scripts count them.
+        # New columns come last, because scripts select columns by position.
         columns = [*STATUS_COLUMNS, *["digest"] * digest, "version", "format"]
         columns += ["expires"] * any(each.certificate_expiry for each in statuses)
         printer.table(columns, (answer_row(each)[: len(columns)] for each in found.answers))
@@ -124,13 +124,14 @@ def answer_row(answer: Answer) -> tuple[object, ...]:
 def doctor() -> None:
     """Checks the cluster, and says what to do about each problem. Needs no leader.
 
-    It checks the majority, members and their troubles, lag, versions, clocks, disk latency and space, quotas,
-    the expiry of sessions, integrity, certificates, authorities, settings that must agree, backups, advertised
-    addresses, the keys of registries built on etcd, keys of other programs below /services/, and that the
+    It checks the majority, members and the faults that they report, lag, versions, clocks, disk latency and space,
+    quotas, the expiry of sessions, integrity, certificates, CAs, settings that must be equal on all members, backups,
+    advertised addresses, the keys of registries built on etcd, keys of other programs below /services/, and that the
     endpoints belong to one cluster.
 
-    Unlike other commands, it exits as a plugin of Nagios does: 0 all is well, 1 there are warnings, 2 a problem is
-    critical or no node answers, 3 it can't check, as with a wrong password or certificate.
+    Unlike other commands, it uses the exit codes of a Nagios plugin: 0 if all is well, 1 for warnings, 2 if a problem
+    is critical or no node answers, and 3 if the checks can't run, for example because of a wrong password or
+    certificate.
     """
     try:
         with options().connect() as client:

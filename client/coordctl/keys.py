@@ -73,16 +73,19 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
     "ttl_s",
     type=float,
     metavar="SECONDS",
-    help="Delete the key after this time. It replaces the key's TTL or session.",
+    help="Delete the key after this time. This replaces the key's existing TTL or session.",
 )
 @click.option(
     "--session",
     type=arguments.number,
     metavar="ID",
-    help="Delete the key when this session ends; 0: never. By default, a key keeps its session.",
+    help="Delete the key when this session ends. 0 detaches the key from its session. By default, a key keeps its "
+    "session.",
 )
 @click.option(
-    "--sequence", is_flag=True, help="Append a number of ten digits to the key, counted per parent."
+    "--sequence",
+    is_flag=True,
+    help="Append a ten-digit sequence number to the key. Each parent prefix has its own counter.",
 )
 @click.option("--prev", is_flag=True, help="Also print the previous value.")
 @shared_options
@@ -144,9 +147,9 @@ def show_put(result: PutResult) -> None:
     type=arguments.key,
     default=b"",
     metavar="KEY",
-    help="With --prefix: continue after this key, such as the last one printed.",
+    help="With --prefix, continue after this key, such as the last one printed.",
 )
-@click.option("--keys-only", is_flag=True, help="Leave values out.")
+@click.option("--keys-only", is_flag=True, help="Print only keys, without their values.")
 @click.option("--no-newline", is_flag=True, help="Print no newline after the value.")
 @shared_options
 def get(
@@ -322,7 +325,7 @@ def confirm_deleting_everything(client: Client, prefix: bytes) -> int | None:
 def delete_if_confirmed(
     client: Client, prefix: bytes, prev: bool, *, atomic: bool
 ) -> DeleteResult | None:
-    """Asks until no key is written between the question and its answer, and deletes the keys on that condition.
+    """Asks for confirmation and deletes the keys. Asks again if a key was written before the user answered.
 
     Without `atomic`, or if one transaction can't both check and delete the keys, it returns None, and the caller has to
     delete them.
@@ -366,13 +369,18 @@ def written_since(client: Client, prefix: bytes, revision: int) -> bool:
     is_flag=True,
     help="Delete a few thousand keys at a time, if there are too many for one revision.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Don't ask before deleting everything.")
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="Don't ask for confirmation before deleting the prefix '' or /.",
+)
 @shared_options
 def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
     """Deletes a key. Exits with 3 if there was nothing to delete.
 
-    On a terminal, it asks before it deletes the prefix '' or /, and asks again if keys were written meanwhile. With
-    --prefix, it prints the command that undoes it to standard error.
+    On a terminal, deleting the prefix '' or / needs confirmation, and the question is repeated if keys were written
+    meanwhile. With --prefix, the command that undoes the deletion is printed to standard error.
     """
     with options().connect() as client:
         result = None
@@ -398,10 +406,10 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> N
 def delete_in_parts(
     client: Client, key: bytes, prefix: bool, prev: bool
 ) -> tuple[DeleteResult, list[int]]:
-    """Returns the result, and the revisions of the parts. If it can't finish, it says how to undo those."""
+    """Returns the result and each part's revision. After a failure, prints how to undo the completed parts."""
     revisions, deleted = list[int](), 0
     try:
-        # Only the reply tells the revision of a part, so Ctrl-C waits for it.
+        # Postpone Ctrl-C until the reply arrives, because `undo` needs the revision in that reply.
         with postponing_interrupt() as raise_if_interrupted:
 
             def on_part(part: DeleteResult) -> None:
@@ -423,9 +431,10 @@ def delete_in_parts(
 def show_undo(
     revisions: Sequence[int], others: Sequence[int] = (), elsewhere: Sequence[str] = ()
 ) -> None:
-    """Prints the command that undoes revisions, if there are any; to standard error, as scripts read the output.
+    """Prints the command that undoes the revisions, if any. It uses standard error, as scripts read standard output.
 
-    `others`: revisions of the cluster that the options `elsewhere` reach. Copies there go once the originals are back.
+    `others` are revisions in a second cluster, and `elsewhere` has the options that connect to it. They are undone
+    last, so that the copies there are only deleted once the originals are restored.
     """
     commands = [
         shlex.join(["coordctl", "undo", *map(str, numbers), *words])
@@ -445,7 +454,9 @@ def show_undo(
     default=0,
     help="Start with the changes of this past revision.",
 )
-@click.option("--snapshot", is_flag=True, help="Start with the current keys.")
+@click.option(
+    "--snapshot", is_flag=True, help="Print the current keys and values before the changes."
+)
 @click.option("--prev", is_flag=True, help="Also print the previous value for each change.")
 @click.option(
     "--count",
@@ -504,7 +515,7 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @shared_options
 def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
-    """Prints who changed a key, when, and to what, the newest change first. Exits with 3 if nothing is known.
+    """Prints who changed a key, when, and to what, newest first. Exits with 3 if the key has no history.
 
     Older changes are deleted after some time, or when there are too many.
     """

@@ -32,7 +32,7 @@ from coordinator_common import validation
 FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
 KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
 NOTICE_SHARE = 0.2
-"""The part of the TTL that a command gets for ending. The time before it is left for renewing the lock."""
+"""The fraction of the TTL that a command gets to shut down before the lock expires. The rest is for renewals."""
 NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
 """With --hold-at-least, these exit codes always mean that the command was not run on this host."""
 
@@ -44,37 +44,39 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     "wait_s",
     type=float,
     metavar="SECONDS",
-    help="Give up with exit code 4 if the lock is not free in time; 0: don't wait.  [default: no limit]",
+    help="Give up with exit code 4 if the lock is not free within this time. 0 means not to wait.  [default: no "
+    "limit]",
 )
 @click.option(
     "--hold-at-least",
     "hold_s",
     type=click.FloatRange(min=0.001),
     metavar="SECONDS",
-    help="Keep the lock taken for this long from the start of COMMAND, even after coordctl has exited, so that a job "
-    "that several hosts start runs on only one. If the lock is taken, don't wait, and exit with 6. "
-    "If COMMAND itself exits with 4, 5 or 6, exit with 1.",
+    help="Keep the lock for at least this long from the start of COMMAND, even after coordctl has exited, so that a "
+    "job scheduled on several hosts runs on only one of them. If the lock is already taken, exit with 6 instead of "
+    "waiting. If COMMAND itself exits with 4, 5 or 6, exit with 1.",
 )
 @click.option(
     "--ttl",
     type=float,
     default=10.0,
     show_default=True,
-    help="Seconds until the lock is lost if coordctl is not heard from.",
+    help="Seconds until the lock is lost if the cluster gets no keep-alive from coordctl.",
 )
 @click.option(
     "--kill-after",
     type=float,
     default=KILL_AFTER_S,
     show_default=True,
-    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. "
-    "At most a fifth of --ttl if the lock is about to expire.",
+    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. If the lock is "
+    "about to expire, this delay is limited to a fifth of --ttl.",
 )
 @click.option(
     "--kill-daemons",
     is_flag=True,
-    help="End all descendants of COMMAND before the lock is released, even those in another session, as after setsid "
-    "or su. Without this option, those run on and are named in a warning. It needs Linux.",
+    help="Terminate all descendants of COMMAND before the lock is released, including daemons that have left its "
+    "process session, for example through setsid or su. By default, daemons keep running and a warning lists them. "
+    "This option needs Linux.",
 )
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND…")
 @shared_options
@@ -90,10 +92,11 @@ def lock(
     """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
 
     COMMAND gets the fencing token in $COORDINATOR_LOCK_FENCE, and the holder's key in $COORDINATOR_LOCK_KEY. If the
-    lock is lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are passed
-    on as by `register`.
+    lock is lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are
+    forwarded as described for `coordctl register`.
 
-    If the cluster can't be reached at the start, the exit code is 4. A later outage does not end the wait.
+    If the cluster can't be reached at the start, the exit code is 4. During a later outage, coordctl keeps waiting for
+    the lock.
     """
     require_unix()
     validation.wait(kill_after, "--kill-after")
@@ -129,7 +132,8 @@ def lock(
             )
             held = still_held(wanted)
             code = child.run() if held else EXIT_FAILED
-            # A late answer to a keep-alive can make it held again, after the command was ended.
+            # Check `cut_short` too: after the command was terminated, a late keep-alive reply can make the lock count
+            # as held again.
             held = held and not child.cut_short and still_held(wanted)
         finally:
             released = wanted.release()

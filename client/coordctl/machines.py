@@ -21,7 +21,7 @@ PARTIAL = "services that you may not see are left out"
 
 @click.group()
 def machine() -> None:
-    """Shows what runs on each machine, and drains all of it."""
+    """Shows and drains the service instances on each machine."""
 
 
 @machine.command("list")
@@ -69,19 +69,30 @@ def show(name: str) -> None:
 
 @machine.command()
 @click.argument("name", type=arguments.text, metavar="MACHINE")
-@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
-@click.option("--off", is_flag=True, help="Undrain: return the instances that this has drained.")
+@click.option(
+    "--note",
+    default="",
+    type=arguments.text,
+    help="The reason for the drain, which other users can see.",
+)
+@click.option(
+    "--off",
+    is_flag=True,
+    help="Put the instances that `machine drain` has drained back into service.",
+)
 @click.option(
     "--visible-only",
     is_flag=True,
-    help="Succeed although MACHINE may run services that you may not see.",
+    help="Succeed once the instances that you may see are changed, even if MACHINE might run services that are "
+    "hidden from you.",
 )
 @shared_options
 def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
-    """Sets all instances on MACHINE, an address or a name, to draining. It is safe to repeat.
+    """Sets all instances on MACHINE, an address or a name, to draining. The command is safe to repeat.
 
-    Instances that are draining or in maintenance already stay so, also after --off. Exits with 1 if an instance could
-    not be changed, or you may not see all services; with 3 if no instance runs there.
+    Instances that were already draining or in maintenance keep that state, even after --off. Exits with 1 if an
+    instance could not be changed or you lack the right to see all services. Exits with 3 if no instance runs on
+    MACHINE.
     """
     request = registry_pb2.DrainMachineRequest(
         machine=name, reason=note, off=off, visible_only=visible_only

@@ -1,8 +1,8 @@
 """Keeps a lock taken for a minimum time, even after its holder has exited, for `coordctl lock --hold-at-least`.
 
 Before the holder starts its command, it adds a *hold* to the lock's queue: the key `/locks/<name>/write-until-<time>`.
-Other clients see an ordinary contender in it, and it needs no further permission. The key belongs to a session that
-nobody renews, and whose TTL is the minimum time.
+Other clients treat the hold as an ordinary contender, and writing it needs no additional permission. The key belongs to
+a session that nobody renews, and whose TTL is the minimum time.
 
 An election or an outage starts that TTL again, which could make the next scheduled run find the lock taken. So a run
 with a minimum time does not queue behind holds. It compares the time in their keys with the cluster's time instead.

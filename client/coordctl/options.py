@@ -35,16 +35,16 @@ from coordinator_common.tls import NOT_CONNECTED, VARIABLES
 TIMEOUT_S_DEFAULT = 5.0
 
 COMPARE_S, COMPARE_READING_S = 1.0, 0.25
-"""How long an endpoint that does not answer delays a command, and one in READING."""
+"""How long the check that all endpoints serve one cluster waits: normally, and for a command in READING."""
 READING = (
     *("get", "ls", "list", "show", "status", "history", "watch", "subscribe"),
     *("services", "subscribers", "channels", "members", "top", "du", "audit"),
 )
-"""The commands, also in groups, that go on if the endpoints belong to different clusters."""
+"""The read-only commands and subcommands. They only warn if the endpoints belong to different clusters."""
 SURVEYING = ("status", "doctor")
-"""Those that compare the endpoints themselves."""
+"""The commands that check for themselves whether the endpoints belong to one cluster."""
 
-LOCAL_HELP = "Read what the node has, without asking the others; may be stale."
+LOCAL_HELP = "Read the node's local state without contacting other nodes. The result may be stale."
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -62,7 +62,8 @@ EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
     (errors.OutcomeUnknown, EXIT_OUTCOME_UNKNOWN),
 )
 
-# Parts of messages from the server, the client library and gRPC that name options differently, or in other units.
+# These patterns find the parts of messages from the server, the client library and gRPC that `error_message` rewrites
+# in terms of the command line.
 NOT_SECONDS = re.compile(
     r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= (?:is .*, not|must be from) .* seconds$)"
 )
@@ -79,7 +80,7 @@ TIMED_OUT = ("Deadline Exceeded", "DEADLINE_EXCEEDED")
 TLS_OPTIONS = {
     "ca_file": (
         "--cacert",
-        "Use TLS, and trust nodes whose certificates were signed by these authorities (PEM).",
+        "Use TLS, and trust nodes whose certificates were signed by the CAs in this file (PEM).",
     ),
     "cert_file": ("--cert", "Client certificate, for nodes that require one (PEM)."),
     "key_file": ("--key", "Private key of the client certificate (PEM)."),
@@ -121,7 +122,7 @@ def name_address(message: str) -> str:
 
 
 def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
-    """Returns the message of an error, with the command line's names of options. `waited_for`: the nodes called."""
+    """Returns an error's message with command-line option names. `waited_for` names the nodes that were called."""
     message = str(error).replace("from 0 to ttl_s", "from 0 to --ttl")
     message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
     message = message.replace("in_parts=True deletes", "--in-parts deletes")
@@ -153,7 +154,7 @@ class Options:
 
     @property
     def credentials(self) -> tuple[str | None, str | None]:
-        """The user and the password in --user; None if they are not there."""
+        """The user and the password in --user. Each is None if it was not given."""
         name, colon, password = (self.user or "").partition(":")
         return name or None, password if colon else None
 
@@ -165,15 +166,15 @@ class Options:
     def connect(
         self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
     ) -> Client:
-        """Returns a client that tries the endpoints in their order; `user`: another one than in the options.
+        """Returns a client that tries the endpoints in their order. `user` overrides the user in the options.
 
-        `may_ask`: for a missing password, on a terminal.
-        It does not number writes: that takes a session, which costs too much for the single write of a command.
+        `may_ask` allows prompting for a missing password on a terminal. The client does not number its writes for
+        deduplication, because that needs a session, which costs too much for a command's single write.
         """
         endpoints = parse_endpoints(self.endpoints)
         if user is None:
             user, password = self.credentials
-        # Standard input that is no terminal may be meant for the command.
+        # Prompt only on a terminal, because piped input may be meant for the command.
         asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
         if user and asks and not has_password(endpoints, user):
             password = read_password(None, f"Password of {user}")
@@ -214,13 +215,13 @@ def _check_one_cluster(client: Client, timeout_s: float) -> None:
 
 
 def given_options() -> dict[str, Any]:
-    """Returns the shared options on the command line, by their names in `Options`, and `context`."""
+    """Returns the shared options on the command line, including `context`, by their field names in `Options`."""
     given: dict[str, Any] = click.get_current_context().meta.setdefault(__name__, {})
     return given
 
 
 def connection_words() -> list[str]:
-    """Returns the options on the command line by which another command reaches the same cluster, without a password."""
+    """Returns the given connection options without the password, for printing a command for the same cluster."""
     given = given_options() | (
         {"user": options().credentials[0]} if "user" in given_options() else {}
     )
@@ -230,12 +231,12 @@ def connection_words() -> list[str]:
 
 
 def printer() -> Printer:
-    """Returns the printer for commands that need no cluster, and so no valid context."""
+    """Returns the printer for commands that need no cluster, and must work without a valid context."""
     return Printer(as_json=given_options().get("output") == "json")
 
 
 def options() -> Options:
-    """Returns the options of the current call: from the command line, then the context, then the environment."""
+    """Returns the current options. The command line overrides the context, which overrides the environment."""
     root = click.get_current_context().find_root()
     if not isinstance(root.obj, Options):
         given = dict(given_options())
@@ -279,8 +280,8 @@ def shared_options(command: CommandT) -> CommandT:
             metavar="NAME[:PASSWORD]",
             expose_value=False,
             callback=_remember,
-            help="User of the cluster. Without a password, it is read from the terminal; other users of this machine "
-            f"can see one on the command line.  [default: ${USER_VARIABLE} and ${PASSWORD_VARIABLE}, or that of "
+            help="The user to log in as. A missing password is prompted for; a password on the command line is visible "
+            f"to other users of this machine.  [default: ${USER_VARIABLE} and ${PASSWORD_VARIABLE}, or the user of "
             "`coordctl login`]",
         ),
         click.option(
@@ -290,7 +291,7 @@ def shared_options(command: CommandT) -> CommandT:
             metavar="SECONDS",
             expose_value=False,
             callback=_remember,
-            help=f"Seconds that a call may take.  [default: {TIMEOUT_S_DEFAULT:g}]",
+            help=f"The timeout of each request, in seconds.  [default: {TIMEOUT_S_DEFAULT:g}]",
         ),
         click.option(
             "-o",
@@ -298,7 +299,7 @@ def shared_options(command: CommandT) -> CommandT:
             type=click.Choice(["table", "json"], case_sensitive=False),
             expose_value=False,
             callback=_remember,
-            help="Output for people, or JSON for programs.  [default: table]",
+            help="The output format: tables for people, or JSON for programs.  [default: table]",
         ),
         click.option(
             "--endpoints",
@@ -306,8 +307,8 @@ def shared_options(command: CommandT) -> CommandT:
             metavar="HOST:PORT,…",
             expose_value=False,
             callback=_remember,
-            help="Nodes to connect to, tried in this order. With https:// before one, all use TLS.  "
-            f"[default: those of the context, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
+            help="Nodes to connect to, tried in this order. If any endpoint starts with https://, all use TLS.  "
+            f"[default: the context's endpoints, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
         ),
         click.option(
             "--context",
@@ -316,8 +317,9 @@ def shared_options(command: CommandT) -> CommandT:
             shell_complete=complete_context,
             expose_value=False,
             callback=_remember,
-            help="Endpoints, certificates and user from `coordctl context`, or from the administrator's folder of "
-            f"`coordinator init`.  [default: ${CONTEXT_VARIABLE}, or without other endpoints the current context]",
+            help="Take the endpoints, certificates and user from this context (see `coordctl context`), or from the "
+            "administrator's folder that `coordinator init` created.  "
+            f"[default: ${CONTEXT_VARIABLE}, or the current context if no endpoints are given]",
         ),
     ):
         command = decorate(command)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from coordinator_client import Alarm, Member, MemberStatus, SessionRecord
 
 TABLE_PART_ROWS = 1000
-"""Rows that are formatted together. Columns are as wide as needed so far, so later rows may be wider."""
+"""The number of rows that are formatted together. Columns may become wider from one batch of rows to the next."""
 CELL_LENGTH_MAX = 200
 """Tables show this many characters of a value."""
 PADDED_WIDTH_MAX = 48
@@ -56,7 +56,7 @@ class Printer:
 
     @cached_property
     def _console(self) -> Console:
-        from rich.console import Console  # takes longer than most commands
+        from rich.console import Console  # This import takes longer than most commands.
 
         return Console(highlight=False)
 
@@ -257,7 +257,7 @@ def event_json(event: Event) -> Json:
 
 
 def origin_json(change: Event | KeyVersion) -> Json:
-    """Returns who made a change, and when; None for what is not known."""
+    """Returns who made a change, and when. Unknown values are None."""
     return {"author": change.author or None, "time": time(change.time) or None}
 
 

@@ -14,14 +14,14 @@ password_file = click.option(
     "--password-file",
     type=click.File("rb"),
     metavar="FILE",
-    help="Read the password from this file; - for standard input.  [default: ask for it]",
+    help="Read the password from this file, or from standard input if FILE is -.  [default: ask for it]",
 )
 
 
 def read_password(file: BinaryIO | None, question: str, *, new: bool = False) -> str:
     """Returns the password in the first line of a file, or else of standard input, which may be a terminal.
 
-    `new`: ask twice on a terminal, as a mistake would not be noticed.
+    With `new`, a terminal prompts twice, because a typo would otherwise go unnoticed.
     """
     if file is None and sys.stdin.isatty():
         typed: str = click.prompt(question, hide_input=True, confirmation_prompt=new, err=True)
@@ -29,12 +29,12 @@ def read_password(file: BinaryIO | None, question: str, *, new: bool = False) ->
     source = file or sys.stdin.buffer
     content = source.readline()
     if b"\0" in content or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        # In UTF-16, a line does not end at the byte of a line feed.
+        # Read the rest too, because in UTF-16 the byte 0x0A does not reliably mark the end of a line.
         content += source.read()
     try:
         password = decode(content).partition("\n")[0]
     except InvalidDocument:
-        # Its message would show a byte of the password.
+        # Hide the original error, whose message would reveal a byte of the password.
         raise click.UsageError("the password is not UTF-8") from None
     if not password:
         raise click.UsageError("the password is missing: the first line is empty")

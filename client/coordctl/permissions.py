@@ -22,11 +22,11 @@ from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 Span = tuple[bytes, bytes]
-"""The keys of a permission. A role has at most one for each."""
+"""The key range of a permission. A role has at most one permission for each range."""
 
 
 def layout_of(client: Client) -> Layout:
-    """Returns where the cluster keeps znodes and Consul's keys; members of 0.2.0 don't say that."""
+    """Returns the prefixes of the cluster's znodes and Consul keys. Members that run 0.2.0 don't report them."""
     try:
         reports = [each.vitals.settings for each in examine(client).members if each.vitals]
     except errors.RequestRefused:  # 0.1.0 does not know the method
@@ -35,7 +35,7 @@ def layout_of(client: Client) -> Layout:
 
 
 def needed_for(purpose: Purpose, name: str = "", layout: Layout = LAYOUT) -> list[Permission]:
-    """Returns the permissions of a purpose. Raises InvalidArgument."""
+    """Returns the permissions for a purpose, which is an option such as `--app`. Raises InvalidArgument."""
     return _permissions(purpose.grants(name, layout))
 
 
@@ -47,7 +47,7 @@ def _permissions(parts: held_purposes.Held) -> list[Permission]:
 
 
 def _held(permissions: Iterable[Permission]) -> dict[Keys, str]:
-    """Returns those permissions that may be parts of purposes."""
+    """Returns the permissions for single keys and for prefixes. Other ranges are never part of a purpose."""
     return {
         Keys(each.key, bool(each.range_end)): each.access.value
         for each in permissions
@@ -56,19 +56,19 @@ def _held(permissions: Iterable[Permission]) -> dict[Keys, str]:
 
 
 def span_of(permission: Permission) -> Span:
-    """Returns the keys of a permission."""
+    """Returns the key range of a permission."""
     return permission.key, permission.range_end
 
 
 def _with_access_of(held: Mapping[Span, Permission], permission: Permission) -> Permission:
-    """Returns a permission that also allows what the one that it would replace does."""
+    """Returns `permission`, extended by the access that `held` already has for the same key range."""
     other = held.get(span_of(permission), permission)
     access = Access(purposes.both(other.access.value, permission.access.value))
     return Permission(access, permission.key, permission.range_end)
 
 
 def spell_plain(permissions: Iterable[Permission]) -> list[str]:
-    """Returns the arguments of `role grant` for permissions, without looking for purposes."""
+    """Returns the arguments of `role grant` for permissions, without combining them into options such as `--app`."""
     return [f"{each.access.value} {_keys(each)}" for each in permissions]
 
 
@@ -77,9 +77,9 @@ def spell(
     layout: Layout = LAYOUT,
     names: Mapping[str, str] | None = None,
 ) -> Iterator[str]:
-    """Yields the arguments of `role grant` for permissions, those that belong together as one.
+    """Yields the arguments of `role grant` for permissions, combined into options such as `--app` where possible.
 
-    `names`: those to show for the portable names of services.
+    `names` maps the portable names of services to the names to show.
     """
     places = {each: place for place, each in enumerate(dict.fromkeys(permissions))}
     lines, left = [], set(places)
@@ -135,9 +135,9 @@ def keys_options(command: CommandT) -> CommandT:
     for decorate in (
         click.option(
             "--range-end", type=arguments.key, metavar="KEY",
-            help="All keys from KEY to before this one.",
+            help='Select the range from the argument KEY up to, but not including, this key.',
         ),
-        click.option("--prefix", is_flag=True, help="All keys that start with KEY."),
+        click.option("--prefix", is_flag=True, help='Select all keys that start with KEY.'),
     ):  # fmt: skip
         command = decorate(command)
     return command
@@ -151,12 +151,12 @@ class Chosen:
     named: list[tuple[Purpose, str]]
 
     def layout(self, client: Client) -> Layout:
-        """Asks the cluster for its layout, if that matters."""
+        """Returns the key layout. It asks the cluster only if a named purpose depends on the layout."""
         patterns = "".join(part.pattern for purpose, _ in self.named for part in purpose.parts)
         return layout_of(client) if any(name in patterns for name in LAYOUT) else LAYOUT
 
     def permissions(self, layout: Layout) -> list[Permission]:
-        """Returns all of them."""
+        """Returns all named permissions, merged into one permission for each key range."""
         found: dict[Span, Permission] = {}
         named = (each for purpose, name in self.named for each in needed_for(purpose, name, layout))
         for each in (*named, *self.plain):
@@ -164,18 +164,18 @@ class Chosen:
         return list(found.values())
 
     def to_grant(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
-        """Returns what to grant to a role. Only a permission that is spelled out may take access away."""
+        """Returns the permissions to grant to a role. Only an explicit ACCESS and KEY can reduce its access."""
         before = {span_of(each): each for each in held}
         wanted = self.permissions(layout)
         parts = {span_of(each) for each in Chosen([], self.named).permissions(layout)}
         granted = (
             _with_access_of(before, each) if span_of(each) in parts else each for each in wanted
         )
-        # Writing a permission again could undo what somebody else has just granted.
+        # Skip unchanged permissions, because writing them again could undo what somebody else has just granted.
         return [each for each in granted if each != before.get(span_of(each))]
 
     def to_revoke(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
-        """Returns what to take from a role: not what it lacks, and no shared part that it needs for something else."""
+        """Returns the permissions to revoke, except any that the role lacks or still needs for another purpose."""
         before = {span_of(each): each for each in held}
         named, parts = Chosen([], self.named).permissions(layout), _held(before.values())
         shared = {
@@ -187,7 +187,7 @@ class Chosen:
 
 
 def beyond(held: Iterable[Permission], named: Iterable[Permission]) -> list[Permission]:
-    """Returns the access that a role has to the keys of some permissions, and that these lack."""
+    """Returns the access that `held` grants and `named` does not, for the key ranges in `named`."""
     before = {span_of(each): each.access.value for each in held}
     return [
         Permission(Access(lost), *span_of(each))
@@ -203,7 +203,7 @@ def beyond(held: Iterable[Permission], named: Iterable[Permission]) -> list[Perm
 def chosen(
     access: str | None, key: bytes | None, prefix: bool, range_end: bytes | None, **given: Any
 ) -> Chosen:
-    """Returns what arguments and options name; raises UsageError if that is nothing, and InvalidArgument."""
+    """Returns the permissions that the command line names. Raises UsageError if it names none, or InvalidArgument."""
     if access is not None and key is None:
         raise click.UsageError("KEY is missing")
     plain, named = [], []

@@ -73,25 +73,34 @@ def quota() -> None:
 
 @quota.command("set")
 @named
-@click.option("--keys", type=count, metavar="N", help="Of a prefix: the number of keys.")
+@click.option(
+    "--keys", type=count, metavar="N", help="The maximum number of keys below the prefix."
+)
 @click.option(
     "--size",
     "size_bytes",
     type=size,
     metavar="BYTES",
-    help="Of a prefix: the size of keys and values, such as 50MiB.",
+    help="The maximum total size of the keys and values below the prefix, such as 50MiB.",
 )
-@click.option("--sessions", type=count, metavar="N", help="Of a user: open sessions.")
-@click.option("--watches", type=count, metavar="N", help="Of a user: watches on each node.")
+@click.option(
+    "--sessions", type=count, metavar="N", help="The maximum number of the user's open sessions."
+)
+@click.option(
+    "--watches",
+    type=count,
+    metavar="N",
+    help="The maximum number of the user's watches on each node.",
+)
 @click.option(
     "--writes-per-s",
     type=count,
     metavar="N",
-    help="Of a user: writes per second through each node.",
+    help="The maximum number of the user's writes per second through each node.",
 )
 @shared_options
 def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
-    """Sets limits of a prefix or a user. Its other limits stay; the value `none` removes one."""
+    """Sets limits for a prefix or a user. Limits that you omit are unchanged; the value `none` removes a limit."""
     prefix, user = owner_of(kind, name)
     changes = {resource: limit for resource, limit in given.items() if limit is not None}
     if not changes:
@@ -127,7 +136,10 @@ def delete_quota(kind: str, name: bytes) -> None:
 @quota.command("list", short_help="Lists the quotas and their use.")
 @shared_options
 def list_quotas() -> None:
-    """Lists the quotas and their use; without the role root, your own and those of prefixes that you may read."""
+    """Lists the quotas and their current usage.
+
+    Without the role root, you see only your own quota and the quotas of prefixes that you may read.
+    """
     with options().connect() as client:
         show(list(client.quotas()))
 
@@ -158,7 +170,7 @@ def cell(resource: str, amount: int | None) -> int | str | None:
     return size_text(amount) if amount is not None and resource.endswith("_bytes") else amount
 
 
-@click.command(short_help="Shows how much each user uses.")
+@click.command(short_help="Shows each user's resource usage.")
 @click.option(
     "--sort",
     type=click.Choice(tuple(COLUMNS)),
@@ -171,11 +183,14 @@ def cell(resource: str, amount: int | None) -> int | str | None:
     type=arguments.number,
     default=20,
     show_default=True,
-    help="How many users to show; 0: all.",
+    help="The number of users to show. 0 shows all users.",
 )
 @shared_options
 def top(sort: str, limit: int) -> None:
-    """Shows who uses what, on all nodes together; without the role root, only you. Counts writes for a second."""
+    """Shows each user's resource usage across all nodes.
+
+    Without the role root, you see only your own usage. The write rate is measured over one second.
+    """
     with options().connect() as client:
         client.usage()  # Fails with the reason if no node serves this user.
         before = ask(client, addresses(client))
@@ -205,7 +220,7 @@ def top(sort: str, limit: int) -> None:
 
 
 def ask(client: Client, members: list[str]) -> dict[str, tuple[float, tuple[Usage, ...]]]:
-    """Returns when each member replied, and its usage. Warns of those that don't reply."""
+    """Returns when each member replied, and its usage. Warns about members that don't reply."""
     found = {}
     for address in members:
         try:

@@ -12,22 +12,22 @@ from coordinator_client.pb import registry_pb2
 
 
 class ServiceNames(dict[str, str]):
-    """The names with which services were registered, by their portable names. Any other name stands for itself."""
+    """Maps portable service names to the names that were registered. An unknown name maps to itself."""
 
     def __missing__(self, name: str) -> str:
         return name
 
     def note(self, portable: str, name: str) -> None:
-        """Keeps a name, if standard output can encode it: no command would accept its escapes."""
+        """Records a name unless standard output would have to escape it, as no command accepts the escaped form."""
         with contextlib.suppress(UnicodeEncodeError):
             name.encode(sys.stdout.encoding or "ascii")
             self[portable] = name
 
 
 def service_names(client: Client, *, local: bool = False) -> ServiceNames:
-    """Returns the names that the node knows.
+    """Returns the registered service names that the node knows.
 
-    It raises no CoordinatorError, as the portable names still tell the result of a command.
+    Errors from the cluster are ignored, because a command can still report its result with the portable names.
     """
     found, request = ServiceNames(), registry_pb2.RegistryListRequest(local=local)
     with contextlib.suppress(errors.CoordinatorError):

@@ -89,7 +89,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     type=float,
     default=10.0,
     show_default=True,
-    help="Seconds until the instance is removed if coordctl is not heard from.",
+    help="Seconds until the instance is removed if the cluster gets no keep-alive from coordctl.",
 )
 @click.option(
     "--grace",
@@ -98,7 +98,11 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     show_default=True,
     help="Seconds until the instance is removed after its connection is lost.",
 )
-@click.option("--no-grace", is_flag=True, help="After a lost connection, wait for --ttl instead.")
+@click.option(
+    "--no-grace",
+    is_flag=True,
+    help="After a lost connection, keep the instance until --ttl expires, and ignore --grace.",
+)
 @click.option(
     "--drain",
     type=float,
@@ -111,7 +115,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     multiple=True,
     callback=arguments.pairs,
     metavar="NAME=VALUE",
-    help="Metadata for callers. May be given several times.",
+    help="A metadata entry that the service's callers can read. May be given several times.",
 )
 @click.option(
     "--tag",
@@ -124,7 +128,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     type=click.IntRange(0, WEIGHT_MAX),
     help=f"The instance's relative share of the load.  [default: {WEIGHT_DEFAULT}]",
 )
-@click.option("--zone", type=arguments.text, help="Where the instance runs.")
+@click.option("--zone", type=arguments.text, help="The zone in which the instance runs.")
 @click.option(
     "--version", "instance_version", type=arguments.text, help="Version of the instance's software."
 )
@@ -132,25 +136,37 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     "--check-http",
     type=arguments.text,
     metavar="URL",
-    help="Health check by HTTP: a URL, or a path on the instance.",
+    help="Add an HTTP health check for this URL, or for this path on the instance.",
 )
-@click.option("--check-tcp", is_flag=True, help="Health check by opening a TCP connection.")
+@click.option(
+    "--check-tcp",
+    is_flag=True,
+    help="Add a health check that opens a TCP connection to the instance.",
+)
 @click.option(
     "--check-grpc",
     type=arguments.text,
     metavar="SERVICE",
-    help="Health check by gRPC; '' checks the server as a whole.",
+    help="Add a gRPC health check for this service name. Use '' to check the server as a whole.",
 )
 @click.option(
-    "--check-interval", type=float, default=10.0, show_default=True, help="Seconds between checks."
+    "--check-interval",
+    type=float,
+    default=10.0,
+    show_default=True,
+    help="Seconds between health checks.",
 )
 @click.option(
-    "--check-timeout", type=float, default=2.0, show_default=True, help="Seconds a check may take."
+    "--check-timeout",
+    type=float,
+    default=2.0,
+    show_default=True,
+    help="The timeout of a health check, in seconds.",
 )
 @click.option(
     "--deregister-after",
     type=float,
-    help="Remove the instance after a check has been critical for so many seconds.",
+    help="Remove the instance after a check has been critical for this many seconds.",
 )
 @click.option(
     "--register-first",
@@ -187,9 +203,10 @@ def register(
     If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
     soon as possible.
 
-    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children, and coordctl waits for all its
-    descendants; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
-    Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
+    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children, and coordctl waits for all its descendants;
+    with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND. Children that
+    COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, COMMAND and all its descendants are
+    killed too.
 
     After SIGTERM or SIGINT, the instance is listed as draining until it is deregistered, even without --drain.
 
@@ -234,7 +251,7 @@ def register(
                 )
                 code = child.run()
                 if child.has_failed(code) and registration.registered:
-                    # So that the cluster does not take this for an orderly stop.
+                    # Report the failure, so that the cluster does not count the exit as an orderly stop.
                     with contextlib.suppress(errors.CoordinatorError):
                         registration.set_state("critical", f"its command exited with {code}")
             else:
@@ -246,7 +263,7 @@ def register(
 
 
 def announce_stop(registration: Registration) -> None:
-    """Lists the instance as draining for the rest of its life. Its server may wait for its callers to leave."""
+    """Lists the instance as draining until it is deregistered, as its server may wait for callers to leave."""
 
     def write() -> None:
         # After an error, the registration writes the state in the background.
@@ -299,14 +316,15 @@ def show_registered(instance: Instance) -> None:
 @click.argument("name", required=False, type=arguments.text, shell_complete=completion.services)
 @click.option("--watch", is_flag=True, help="Print the instances, then changes as they happen.")
 @click.option(
-    "--count", type=click.IntRange(min=1), help="With --watch: exit after this many changes."
+    "--count", type=click.IntRange(min=1), help="With --watch, exit after this many changes."
 )
 @shared_options
 def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
-    Dead services come first: those that lost all their instances through failures. Those that are down follow.
-    If NAME has no instances, the error says when and why the last one was removed, unless that history was compacted.
+    Dead services, which have lost all their instances through failures, are listed first, followed by the services that
+    are down. If NAME has no instances, the error says when and why its last instance was removed, unless that history
+    was compacted.
     """
     if count is not None and not watch:
         raise click.UsageError("--count needs --watch")
@@ -325,7 +343,7 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
 
 
 def failed_services(client: Client) -> pb.ListDeadServicesResponse:
-    """Returns the services that are dead or down; none if the node is of a release that can't tell."""
+    """Returns the services that are dead or down. The reply is empty if the node is too old to report them."""
     try:
         return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
     except errors.RequestRefused as error:
@@ -433,13 +451,13 @@ def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
         case {"interface": "consul", "own": {"checks": dict(checks)}}:
             for name, check in checks.items():
                 match check:
-                    # Whoever may write the definition may have written anything.
+                    # Validate the id, because a client may have written anything into the definition.
                     case {"id": str(id)} if portable_id(id) == name:
                         yield name, id
 
 
 def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, ...]:
-    """`names`: those to show for the portable names of checks."""
+    """Returns the table row of an instance. `names` maps the portable names of checks to the names to show."""
     checks = sorted(
         (names.get(name, name), check.status) for name, check in instance.checks.items()
     )
@@ -461,7 +479,10 @@ def state_word(instance: Instance) -> str:
 
 
 def follow(client: Client, name: str | None, names: ServiceNames) -> Iterator[Change]:
-    """Yields an `added` for each existing instance, then the changes, of one service or of all. Fills `names`."""
+    """Yields an `added` change for each existing instance, and then all later changes.
+
+    If `name` is None, it follows all services. It records the services' registered names in `names`.
+    """
     prefix = ROOT if name is None else service_prefix(name)
     tables: dict[str, ServiceTable] = {}
     with client.watch(prefix, prefix=True, snapshot=True) as batches:
@@ -507,7 +528,12 @@ def show_change(change: Change, names: ServiceNames) -> None:
 @click.command()
 @click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
-@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
+@click.option(
+    "--note",
+    default="",
+    type=arguments.text,
+    help="The reason for the change, which other users can see.",
+)
 @click.option("--off", is_flag=True, help="Set the state back to passing.")
 @shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
@@ -521,7 +547,12 @@ def drain(service: str, instance: str, note: str, off: bool) -> None:
 @click.command()
 @click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
-@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
+@click.option(
+    "--note",
+    default="",
+    type=arguments.text,
+    help="The reason for the change, which other users can see.",
+)
 @click.option("--off", is_flag=True, help="Set the state back to passing.")
 @shared_options
 def maintenance(service: str, instance: str, note: str, off: bool) -> None:
@@ -537,7 +568,7 @@ def maintenance(service: str, instance: str, note: str, off: bool) -> None:
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
 @shared_options
 def deregister(service: str, instance: str) -> None:
-    """Removes INSTANCE of SERVICE from the list.
+    """Removes INSTANCE of SERVICE from the registry.
 
     Its program is not notified, and the instance returns when the program registers again. Exits with 3 if there is no
     such instance.
@@ -582,7 +613,7 @@ def set_state(service: str, instance: str, status: str, note: str) -> None:
 @click.option("--off", is_flag=True, help="Remove all proxies; callers find the instances again.")
 @shared_options
 def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
-    """Publishes proxies of a service. Callers find them in place of the instances of SERVICE.
+    """Publishes proxies of a service. Lookups of SERVICE then return the proxies instead of its instances.
 
     The given addresses replace all earlier ones. Without an address, prints the published proxies.
     """

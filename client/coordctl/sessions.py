@@ -30,16 +30,22 @@ def session() -> None:
 
 @session.command("open")
 @click.option("--ttl", type=float, default=60.0, show_default=True, help="TTL in seconds.")
-@click.option("--grace", type=float, help="Seconds it lives after its connection is lost.")
+@click.option(
+    "--grace", type=float, help="Seconds until the session ends after its connection is lost."
+)
 @click.option(
     "--metadata",
     type=arguments.text,
     multiple=True,
     callback=arguments.pairs,
     metavar="NAME=VALUE",
-    help="Description, shown by `session list`.",
+    help="A metadata entry that describes the session in `session list`.",
 )
-@click.option("--keep", is_flag=True, help="Keep it alive until interrupted, then close it.")
+@click.option(
+    "--keep",
+    is_flag=True,
+    help="Keep the session alive until coordctl is interrupted, then close it.",
+)
 @shared_options
 def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep: bool) -> None:
     """Opens a session and prints its id. Without --keep, the session lives for its TTL."""

@@ -19,7 +19,7 @@ POLL_S = 0.2
 
 
 def named(names: str) -> tuple[int, ...]:
-    """Returns those of the signals that this system has. Windows has few."""
+    """Returns the numbers of the named signals, skipping any that this system lacks. Windows lacks most."""
     return tuple(getattr(signal, name) for name in names.split() if hasattr(signal, name))
 
 
@@ -37,8 +37,8 @@ class Ended(BaseException):
 def handling(numbers: Iterable[int], handle: Callable[[int], object]) -> Iterator[None]:
     """Calls `handle` with these signals until the end of the block.
 
-    Signals that are ignored stay ignored, also in commands, which inherit this: SIGHUP under nohup, and SIGINT in
-    background processes of a shell without job control.
+    Ignored signals stay ignored, so that child processes inherit that setting. Examples are SIGHUP under nohup, and
+    SIGINT in background processes of a shell without job control.
     """
     handled = [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
     before = {number: signal.signal(number, lambda got, _: handle(got)) for number in handled}
@@ -71,7 +71,7 @@ def dying_of_signal() -> Iterator[None]:
         if sys.platform != "win32":
             import resource
 
-            # A core file would replace that of the command.
+            # Disable core dumps, because ours would overwrite the command's core file.
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
@@ -80,7 +80,7 @@ def dying_of_signal() -> Iterator[None]:
 
 @contextlib.contextmanager
 def all_blocked() -> Iterator[list[int]]:
-    """Blocks all signals in this thread, and so in the processes that it starts. Gives those that were blocked."""
+    """Blocks all signals in this thread and in the processes that it starts. Yields the previous signal mask."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         yield list(before)
@@ -99,7 +99,8 @@ def wait_for_signal(
 ) -> None:
     """Waits until SIGINT, SIGTERM or SIGHUP arrives, or until `condition(seconds)` returns True.
 
-    `ready` is called once the signals are handled. It may print what makes another program send one.
+    `ready` is called once the handlers are installed, so it can safely print output that prompts another program to
+    send a signal.
     """
     with contextlib.suppress(Ended), raising_on_signal():
         if ready is not None:
@@ -110,8 +111,8 @@ def wait_for_signal(
 
 @contextlib.contextmanager
 def left_to_child() -> Iterator[None]:
-    """Lets a program that has the terminal decide what SIGINT and SIGQUIT mean, while this one waits for it."""
-    # Unlike an ignored signal, a handler is not inherited.
+    """Lets a program that has the terminal decide what SIGINT and SIGQUIT mean, while coordctl waits for it."""
+    # Use an empty handler instead of SIG_IGN, which the child would inherit.
     before = {each: signal.signal(each, _do_nothing) for each in FROM_KEYBOARD}
     try:
         yield
@@ -122,7 +123,7 @@ def left_to_child() -> Iterator[None]:
 
 @contextlib.contextmanager
 def postponing_interrupt() -> Iterator[Callable[[], None]]:
-    """Gives a function that raises KeyboardInterrupt if SIGINT has arrived. A second SIGINT raises it at once."""
+    """Yields a function that raises KeyboardInterrupt if SIGINT has arrived. A second SIGINT raises it at once."""
     before, interrupted = signal.getsignal(signal.SIGINT), False
 
     def note(number: int, frame: FrameType | None) -> None:
@@ -152,9 +153,9 @@ _OVER = b"\0"
 def closing_on_interrupt(close: Callable[[], object]) -> Iterator[None]:
     """Calls `close` when SIGINT arrives, and then raises KeyboardInterrupt at the end of the block.
 
-    Raising it in the signal handler is not enough. If SIGINT arrives just before the program starts to wait for another
-    thread, Python runs the handler only after that wait, which may never end. `close` runs on its own thread and ends
-    the wait. A second SIGINT ends the program at once.
+    Raising KeyboardInterrupt in the signal handler is not enough. If SIGINT arrives just before the program starts to
+    wait for another thread, Python runs the handler only after that wait, which may never end. `close` runs on its own
+    thread and ends the wait. A second SIGINT ends the program at once.
 
     Does nothing outside of the main thread, or if SIGINT is ignored.
     """
@@ -197,4 +198,4 @@ def closing_on_interrupt(close: Callable[[], object]) -> Iterator[None]:
 
 
 def _do_nothing(number: int, frame: FrameType | None) -> None:
-    """Somebody else acts on the signal: a child, or the thread that listens on the wakeup descriptor."""
+    """A handler that leaves the signal to a child process, or to the thread that reads the wakeup descriptor."""

@@ -67,29 +67,29 @@ class Measurement:
             yield size
 
 
-@click.command(short_help="Shows which prefixes take the space.")
+@click.command(short_help="Shows which prefixes use the most space.")
 @click.argument("prefix", type=arguments.key, default=b"", shell_complete=completion.keys)
 @click.option(
     "--depth",
     type=click.IntRange(1, DEPTH_MAX),
     default=1,
     show_default=True,
-    help="Group the keys by so many levels below PREFIX.",
+    help="Group the keys by this many path levels below PREFIX.",
 )
 @click.option(
     "--limit",
     type=arguments.number,
     default=50,
     show_default=True,
-    help="Print at most this many prefixes; 0: all.",
+    help="Print at most this many prefixes. 0 means no limit.",
 )
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @shared_options
 def du(prefix: bytes, depth: int, limit: int, local: bool) -> None:
-    """Shows what takes the space: the keys and bytes below each prefix, the largest first.
+    """Shows the number of keys and bytes below each prefix, with the largest prefix first.
 
-    SIZE is that of the current keys; HISTORY that of their earlier versions and of deleted keys. Both are as they count
-    towards state_size_bytes_max. Keys that you may not read are left out.
+    SIZE is the space used by the current keys. HISTORY is the space used by their earlier versions and by deleted keys.
+    Both are measured in the same way as for the limit state_size_bytes_max. Keys that you may not read are left out.
     """
     with options().connect() as client:
         found = Measurement(client, SizesRequest(prefix=prefix, depth=depth, local=local))

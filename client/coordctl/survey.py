@@ -28,13 +28,13 @@ ENDPOINTS_CHECK = "endpoints"
 
 @dataclass(frozen=True)
 class Answer:
-    """What came from one address."""
+    """The reply, or the error, from one address."""
 
     address: str
     status: MemberStatus | errors.CoordinatorError
     examination: Examination | None = None
     name: str = ""
-    """The member that should be there; empty: not known."""
+    """The name of the member that is expected at the address, or empty if it is unknown."""
 
 
 @dataclass(frozen=True)
@@ -42,9 +42,9 @@ class Survey:
     """The result of asking all members."""
 
     answers: list[Answer]
-    """One for each member; if they are not known, one for each endpoint."""
+    """One answer for each member, or for each endpoint if the members are unknown."""
     diagnosis: Diagnosis | None
-    """None: no node answered."""
+    """The results of the health checks, or None if no node has listed the members."""
     examination: Examination | None = None
 
 
@@ -67,7 +67,7 @@ def survey(client: Client, *, digest: bool = False) -> Survey:
     answers = {each.address: each for each in found if each.address in addresses}
     foreign = _foreign_nodes(members, answers.get(asker.endpoint), found, client.endpoints)
     for address in foreign.keys() & answers.keys():
-        # What it says of itself and of others must not count for the member of its name.
+        # Discard the foreign node's reports, so that they are not attributed to our member with the same name.
         answers[address] = Answer(address, errors.Unavailable("it belongs to another cluster"))
     shown = [_answer_of(each, answers) for each in members]
     unreachable = {
@@ -89,7 +89,10 @@ def _foreign_nodes(
     answers: Sequence[Answer],
     endpoints: Sequence[str],
 ) -> dict[str, MemberStatus]:
-    """Returns the nodes of other clusters than that of `own`, by address, if they are endpoints or pass for members."""
+    """Returns the nodes that are not in the same cluster as `own`, by address.
+
+    A node is only included if it is one of the endpoints, or has the id of a member.
+    """
     ids = {each.id for each in members}
     own_id = own.status.cluster_id if own and isinstance(own.status, MemberStatus) else 0
     found = {}
@@ -117,7 +120,7 @@ def _mixed(own: str, foreign: dict[str, MemberStatus]) -> Finding:
 
 
 def examined_members(client: Client) -> Sequence[ExaminedMember]:
-    """Returns the members with what they say of themselves. Raises CoordinatorError if none answers."""
+    """Returns the members with their own health reports. Raises CoordinatorError if none answers."""
     found = survey(client)
     if found.examination is None:
         failures = (each.status for each in found.answers)
@@ -127,7 +130,7 @@ def examined_members(client: Client) -> Sequence[ExaminedMember]:
 
 
 def examine(client: Client) -> Examination:
-    """Returns what the node in use finds out about the members."""
+    """Returns the health reports that the connected node collects from the members."""
     return examination_in(ask(client, calls.EXAMINE, cluster_pb2.ExamineRequest()))
 
 
@@ -146,7 +149,7 @@ class _Asker:
         """The endpoint that has listed the members; empty if none has."""
 
     def members(self) -> Sequence[Member]:
-        """Returns the members; none if no endpoint lists them."""
+        """Returns the members, or an empty sequence if no endpoint lists them."""
         client = self._client
         try:
             found = client.members(lag=True)
@@ -173,7 +176,7 @@ class _Asker:
         return tuple(map(calls.member, reply.members))
 
     def identify(self, address: str) -> Answer:
-        """Returns the status of a node that may belong to another cluster, where the user is unknown."""
+        """Returns a node's status without logging in, because it may belong to a cluster that lacks the user."""
         try:
             reply = self._client._connection.call_endpoint(
                 address, replace(calls.STATUS, anonymous=True), cluster_pb2.StatusRequest()
@@ -183,7 +186,7 @@ class _Asker:
         return Answer(address, calls.member_status(reply, address))
 
     def ask(self, address: str) -> Answer:
-        """Returns the status of the node at an address, and what it finds out about the others."""
+        """Returns the status of the node at an address, and the reports that it collects from the other members."""
         try:
             reply = self._call(
                 address, calls.STATUS, cluster_pb2.StatusRequest(digest=self._digest)
@@ -207,7 +210,10 @@ class _Asker:
 
 
 def _answer_of(member: Member, answers: dict[str, Answer]) -> Answer:
-    """Returns the answer from a member's address. A node knows only those of members that it was connected to."""
+    """Returns the answer from a member's address, or else an answer that has the member's id.
+
+    The address may be missing, because a node only knows the client addresses of members that it was connected to.
+    """
     found = answers.get(member.client_address)
     for answer in answers.values():
         if isinstance(answer.status, MemberStatus) and answer.status.member_id == member.id:
@@ -217,7 +223,7 @@ def _answer_of(member: Member, answers: dict[str, Answer]) -> Answer:
 
 
 def _failure(member: Member, answer: Answer) -> str:
-    """Returns why clients don't reach a member at its address; empty: they do."""
+    """Returns why clients don't reach a member at its address, or an empty string if they do."""
     if isinstance(answer.status, MemberStatus):
         return "" if answer.status.member_id == member.id else f"{answer.status.name} answers there"
     if isinstance(answer.status, (errors.LoginFailed, errors.PermissionDenied)):
@@ -228,7 +234,10 @@ def _failure(member: Member, answer: Answer) -> str:
 
 
 def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examination:
-    """Returns the best examination, completed by what members say that its node is cut off from, or that are older."""
+    """Returns the most complete examination, filled in from the other answers.
+
+    Those answers cover members that the examining node can't reach, and members that run an older release.
+    """
     statuses = [each.status for each in answers if isinstance(each.status, MemberStatus)]
     examinations = [each.examination for each in answers if each.examination is not None]
     cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
@@ -263,7 +272,7 @@ def _completeness(examination: Examination) -> tuple[int, bool]:
 
 
 def _without_examination(members: Sequence[Member]) -> Examination:
-    """Returns what the list of members shows, for a cluster that runs 0.1.0."""
+    """Builds an examination from the member list alone, for a cluster that runs 0.1.0."""
     return Examination(
         leader=next((each.name for each in members if each.leader), ""),
         members=tuple(

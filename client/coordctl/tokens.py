@@ -15,16 +15,19 @@ from coordinator_client import ApiToken
 
 @click.group(short_help="Creates and revokes API tokens.")
 def token() -> None:
-    """Creates and revokes API tokens: long-lived ones, for programs that can't log in, such as Consul's clients."""
+    """Creates and revokes long-lived API tokens, for programs that can't log in, such as Consul's clients."""
 
 
 @token.command("create", short_help="Creates a token that acts as a user, and prints its secret.")
 @click.argument("name", metavar="USER", type=arguments.text)
-@click.option("--description", type=arguments.text, default="", help="What the token is for.")
+@click.option(
+    "--description", type=arguments.text, default="", help="A description of the token's purpose."
+)
 @click.option(
     "--secret-file",
     type=click.File("rb"),
-    help="Use the secret in this file (-: standard input), which programs have already.",
+    help="Use the secret in this file instead of a generated one, for example because programs already have it. Use "
+    "- for standard input.",
 )
 @shared_options
 def create_token(name: str, description: str, secret_file: BinaryIO | None) -> None:
@@ -52,7 +55,7 @@ def list_tokens() -> None:
 @click.argument("id", type=arguments.text)
 @shared_options
 def revoke_token(id: str) -> None:
-    """Revokes a token, whose id `list` shows. Requests that wait with it end."""
+    """Revokes a token by the id that `token list` shows. Pending requests that use the token are ended."""
     with options().connect() as client:
         client.revoke_api_token(id)
     report(f"revoked token {id}", id=id)

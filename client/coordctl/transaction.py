@@ -34,7 +34,7 @@ OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
 }
 NUMBERS = ("version", "create_revision", "mod_revision", "session")
 DEPTH_MAX = 16
-"""Levels of transactions within transactions that are parsed; the server allows fewer."""
+"""The maximum nesting depth of transactions that the parser accepts. The server's limit is lower."""
 
 
 class TransactionError(ValueError):

@@ -27,7 +27,10 @@ from coordinator_common.subtrees.kinds import Kind, kind_of
 
 
 def require_editable(client: Client, key: bytes) -> None:
-    """Raises InvalidArgument for a record of the cluster, and for a webhook that would get the caller's rights."""
+    """Raises InvalidArgument for the cluster's internal records, and for webhooks that the caller does not own.
+
+    An edited webhook would run with the caller's rights.
+    """
     if kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
         raise errors.InvalidArgument(
             f"`edit` can't check {output.key(key)}: use the API of its feature"

@@ -23,10 +23,12 @@ def webhook() -> None:
     "--prefix",
     type=arguments.key,
     metavar="PREFIX",
-    help="Changes of all keys that begin with this.",
+    help="Send the changes of all keys with this prefix.",
 )
-@click.option("--exact", type=arguments.key, metavar="KEY", help="Changes of this key.")
-@click.option("--service", type=arguments.text, metavar="NAME", help="Changes of this service.")
+@click.option("--exact", type=arguments.key, metavar="KEY", help="Send the changes of this key.")
+@click.option(
+    "--service", type=arguments.text, metavar="NAME", help="Send the changes of this service."
+)
 @click.option(
     "--from",
     "start",
@@ -38,7 +40,7 @@ def webhook() -> None:
 def add(
     url: str, prefix: bytes | None, exact: bytes | None, service: str | None, start: int | None
 ) -> None:
-    """Creates a webhook, and prints its id and the secret of its signatures, which is shown only once."""
+    """Creates a webhook, and prints its id and its signing secret. The secret is shown only once."""
     if sum(given is not None for given in (prefix, exact, service)) != 1:
         raise click.UsageError(
             "give one of --prefix, --exact and --service; --prefix '' is for all keys"
@@ -106,7 +108,7 @@ def show(id: str) -> None:
 @with_id
 @shared_options
 def pause(id: str) -> None:
-    """Stops sending. Changes are kept for as long as history is."""
+    """Pauses a webhook's deliveries. Undelivered changes stay available until history is compacted."""
     change(id, "paused", paused=True)
 
 
@@ -114,7 +116,7 @@ def pause(id: str) -> None:
 @with_id
 @shared_options
 def resume(id: str) -> None:
-    """Continues where the webhook was. A failing one tries again at once."""
+    """Resumes a webhook's deliveries where they stopped. A failing webhook retries at once."""
     change(id, "resumed", paused=False)
 
 
@@ -123,7 +125,7 @@ def resume(id: str) -> None:
 @with_url
 @shared_options
 def move(id: str, url: str) -> None:
-    """Gives a webhook another URL. It keeps its secret and its progress, and stays paused if it is."""
+    """Changes a webhook's URL. The webhook keeps its secret and its progress, and a paused webhook stays paused."""
     change(id, "moved", url=url)
 
 
@@ -131,7 +133,7 @@ def move(id: str, url: str) -> None:
 @with_id
 @shared_options
 def send_test(id: str) -> None:
-    """Sends one signed request without changes. Exits with 1 unless the target accepts it."""
+    """Sends a signed test request that contains no changes. Exits with 1 unless the target accepts it."""
     with options().connect() as client:
         sent = client.test_webhook(id)
     printer = options().printer
@@ -149,7 +151,7 @@ def send_test(id: str) -> None:
 @with_id
 @shared_options
 def remove(id: str) -> None:
-    """Deletes a webhook. Exits with 3 if there is none."""
+    """Deletes a webhook. Exits with 3 if there is no such webhook."""
     with options().connect() as client:
         client.delete_webhook(id)
     options().printer.result({"id": id}, f"removed webhook {id}")

@@ -35,18 +35,21 @@ def xds() -> None:
     "--server",
     type=arguments.text,
     metavar="HOST:PORT",
-    help="A DNS name with the addresses of all nodes, or a load balancer, so that running programs follow when their "
-    "node dies. With TLS, the nodes' certificates must name it.  [default: the endpoints]",
+    help="A DNS name that resolves to all nodes, or the address of a load balancer, so that running programs fail "
+    "over when their node dies. With TLS, the nodes' certificates must include this name.  [default: the endpoints]",
 )
 @click.option(
-    "--zone", type=arguments.text, help="Where the program runs; it prefers instances there."
+    "--zone",
+    type=arguments.text,
+    help="The zone in which the program runs. The program prefers instances in that zone.",
 )
 @shared_options
 def bootstrap(server: str | None, zone: str | None) -> None:
     """Prints the file that gRPC reads from the path in GRPC_XDS_BOOTSTRAP.
 
-    It has the endpoints and the paths of the certificates that this command would use; nothing is sent to the cluster.
-    Only Python, C++ and Go use the certificates. Warns if programs would not follow when their node dies.
+    The file contains the endpoints and certificate paths that coordctl itself would use; nothing is sent to the
+    cluster. Only gRPC for Python, C++ and Go uses the certificates. Warns if programs would not fail over when their
+    node dies.
     """
     given = options()
     if zone is not None and (fault := label_fault(zone)) is not None:
@@ -78,7 +81,7 @@ def bootstrap(server: str | None, zone: str | None) -> None:
 def _credentials(tls: Tls | None) -> dict[str, Any]:
     if tls is None:
         return {"type": "insecure"}
-    secured(tls)  # gRPC would report a wrong file much less clearly.
+    secured(tls)  # Check the files now, because gRPC's own error would be much less clear.
     files = {
         "ca_certificate_file": tls.ca_file,
         "certificate_file": tls.cert_file,
@@ -88,7 +91,10 @@ def _credentials(tls: Tls | None) -> dict[str, Any]:
 
 
 def _uris(endpoints: Sequence[str], *, encrypted: bool) -> Sequence[str]:
-    """Returns the servers. A program only tries the next one when it starts, but follows all addresses of one."""
+    """Returns the server URIs for the bootstrap file.
+
+    A program falls back to the next URI only at startup, but fails over between the addresses of one URI at any time.
+    """
     versions = {_ip_version(endpoint) for endpoint in endpoints}
     if len(endpoints) == 1 and versions == {None}:
         return endpoints

@@ -60,7 +60,7 @@ class Change:
 
     @property
     def kind(self) -> str:
-        """What happens to it."""
+        """The action: "create", "update" or "delete"."""
         return "create" if self.before is None else "delete" if self.after is None else "update"
 
 
@@ -71,7 +71,8 @@ def _folder_options(command: Any) -> Any:
             "--exclude",
             multiple=True,
             metavar="PATTERN",
-            help="Ignore files and folders with such a name or path, such as 'ci/*.yml'. May be repeated.",
+            help="Ignore files and folders whose name or path matches this pattern, such as 'ci/*.yml'. May be "
+            "repeated.",
         ),
         click.option(
             "--label",
@@ -95,7 +96,7 @@ def _refuse(faults: Iterable[str]) -> NoReturn:
 def _compare(
     client: Client, folder: Folder, label: str, applications: Collection[str]
 ) -> tuple[Stored, dict[PurePosixPath, Match]]:
-    """Returns what the cluster has, and the document of each file."""
+    """Returns the cluster's stored configuration, and the document that each file maps to."""
     if unreadable := [path for path in folder.files if not arguments.is_utf8(str(path))]:
         _refuse(f"{path}: the name is not UTF-8" for path in unreadable)
     possible = {name for path in folder.files for name in possible_applications(path)}
@@ -151,10 +152,11 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
 @click.option(
     "--prune",
     is_flag=True,
-    help="Also delete the documents without a file, of the applications that have files or are named by --application.",
+    help="Also delete stored documents that have no file in DIR. This affects only applications that have files in "
+    "DIR or are named by --application.",
 )
 @click.option(
-    "--all", "prune_all", is_flag=True, help="With --prune: of all applications that you may read."
+    "--all", "prune_all", is_flag=True, help="Extend --prune to all applications that you may read."
 )
 @click.option(
     "--application",
@@ -162,7 +164,8 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
     type=arguments.text,
     multiple=True,
     metavar="NAME",
-    help="Says that NAME is an application, such as order-service, and not one with a profile. May be repeated.",
+    help="Treat NAME as an application's name, so that order-service.yml, for example, is not read as the "
+    "application `order` with the profile `service`. May be repeated.",
 )
 @_folder_options
 @shared_options
@@ -175,7 +178,7 @@ def push(
     exclude: tuple[str, ...],
     dry_run: bool,
 ) -> None:
-    """Writes the documents in DIR, which is laid out as a Spring Cloud Config repository, in one transaction.
+    """Uploads the documents in DIR in one transaction. DIR has the layout of a Spring Cloud Config repository.
 
     Prints the differences first. Nothing changes if a file is invalid, or if somebody changes one of these documents
     at the same time.
@@ -249,7 +252,7 @@ def _changed_files(
 
 
 def _excluded_documents(folder: Folder, stored: Stored, label: str) -> set[Place]:
-    """Returns the documents of the files that `--exclude` names, be they absent, which stay as they are."""
+    """Returns the documents that `--exclude` protects from changes, whether or not their files exist."""
     documents = stored.documents(label)
     named = [PurePosixPath(each) for each in folder.patterns]
     paths = dict.fromkeys([*folder.excluded, *filter(is_document, named)], ())
@@ -260,7 +263,7 @@ def _excluded_documents(folder: Folder, stored: Stored, label: str) -> set[Place
 def _without_files(
     stored: Stored, label: str, places: Collection[Place], applications: Collection[str] | None
 ) -> list[Change]:
-    """Returns the deletes for `--prune`. `applications`: whose documents; None: of all."""
+    """Returns the deletes for `--prune`. They are limited to `applications`, unless that is None."""
     unmatched = [
         Change(place, None, kv.value, None)
         for place, kv in stored.documents(label).items()
@@ -302,14 +305,14 @@ def _review(client: Client, changes: Collection[Change], stored: Stored, dry_run
 def _commit(
     client: Client, changes: Collection[Change], places: Iterable[Place], stored: Stored
 ) -> int:
-    """Applies the changes unless a document is not as it was read any more. Returns the revision."""
+    """Applies the changes unless a document has changed since it was read. Returns the revision."""
     operations: dict[bytes, Put | Delete] = {}
     for change in changes:
         if change.after is not None:
             before = stored.kvs.get(change.key)
             operations[change.key] = Put(change.key, change.after, before.session if before else 0)
             continue
-        # The version of a rollout would go on without its document.
+        # Also delete the document's rollout, which would otherwise continue without the document.
         for key in {change.key, change.key + NEXT.encode()} & stored.kvs.keys():
             operations[key] = Delete(key)
     unchanged = [
@@ -332,14 +335,18 @@ def _commit(
 
 @click.command(short_help="Saves the documents to a folder.")
 @click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--prune", is_flag=True, help="Also delete the files whose documents don't exist.")
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Also delete the files whose documents don't exist in the cluster.",
+)
 @click.option(
     "--application",
     "applications",
     type=arguments.text,
     multiple=True,
     metavar="NAME",
-    help="Only this application. May be repeated.  [default: all that you may read]",
+    help="Save only this application's documents. May be repeated.  [default: all that you may read]",
 )
 @_folder_options
 @shared_options
@@ -353,7 +360,7 @@ def pull(
 ) -> None:
     """Saves the documents to DIR, laid out as a Spring Cloud Config repository: the reverse of `config push`.
 
-    A document that has a file in DIR already stays in that file. The files that it writes get mode 600.
+    If DIR already has a file for a document, that file is updated. Written files get mode 600.
     """
     folder = read_folder(directory, exclude)
     with options().connect() as client:

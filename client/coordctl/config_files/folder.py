@@ -16,7 +16,7 @@ from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.files import private
 
 UNMENTIONED = ("*.md", "readme*", "license*", "codeowners")
-"""Files of which nobody needs to be told that they are no documents."""
+"""Patterns for files that are obviously not documents, and are skipped without a warning."""
 
 
 @dataclass
@@ -25,11 +25,11 @@ class Folder:
 
     root: Path
     patterns: Sequence[str] = ()
-    """Those of the names and paths that the user wants to be ignored."""
+    """The `--exclude` patterns, which match names or paths to ignore."""
     files: dict[PurePosixPath, bytes] = field(default_factory=dict)
     """The documents, by their paths below `root`."""
     skipped: list[PurePosixPath] = field(default_factory=list)
-    """What is no document."""
+    """The paths that were skipped because they are not documents."""
     links: list[PurePosixPath] = field(default_factory=list)
     """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
@@ -43,7 +43,7 @@ class Folder:
         )
 
     def names(self, applications: Collection[str]) -> dict[PurePosixPath, set[str]]:
-        """Returns each file with the names that the user, or the file itself, gives to applications."""
+        """Returns the declared application names for each file: `applications` and its `spring.application.name`."""
         return {path: {*applications, *self._declared(path)} for path in self.files}
 
     def _declared(self, path: PurePosixPath) -> list[str]:
@@ -54,7 +54,7 @@ class Folder:
         return [str(name) for part in parts if (name := part.get("spring.application.name"))]
 
     def check_writable(self, path: PurePosixPath) -> None:
-        """Raises OSError if a file would be outside of the folder, or replace something that is no document."""
+        """Raises OSError if a file would be outside of the folder, or replace something that is not a document."""
         target = self.root / path
         if not target.parent.resolve().is_relative_to(self.root.resolve()):
             raise OSError(errno.EINVAL, "a link leads out of the folder", str(target))
@@ -65,7 +65,7 @@ class Folder:
 
     def write(self, path: PurePosixPath, content: bytes) -> None:
         """Writes a file that only its owner can read. Raises OSError."""
-        # Again, as a file system that ignores case may take a new file for another one.
+        # Check again: on a case-insensitive file system, the path may collide with a file that was just written.
         self.check_writable(path)
         self.root.mkdir(0o700, parents=True, exist_ok=True)
         (self.root / path).parent.mkdir(0o700, exist_ok=True)
@@ -75,11 +75,11 @@ class Folder:
 def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
     """Returns the documents in a folder and below it, apart from hidden ones. Raises OSError.
 
-    `excluded`: patterns for names or paths.
+    `excluded` has the patterns of the names and paths to ignore.
     """
 
     def fail(error: OSError) -> NoReturn:
-        # With --prune, the documents of a folder that can't be read would be deleted.
+        # Don't skip an unreadable folder, because --prune would then delete its documents.
         raise error
 
     found = Folder(root, [str(PurePosixPath(each)) for each in excluded])

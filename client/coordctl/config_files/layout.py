@@ -23,7 +23,7 @@ USUAL_PROFILES = frozenset(
     {DEFAULT_PROFILE, "dev", "development", "local", "test", "qa", "uat", "stage", "staging"}
     | {"preprod", "prod", "production"}
 )
-"""Names that are taken for profiles without further evidence."""
+"""Names that are treated as profiles without further evidence."""
 NEUTRAL_FOLDERS = frozenset({"config", "configs", "shared", "common", "src", "main", "resources"})
 """Folders that are not named after an application."""
 OTHER_TOOLS = (
@@ -37,7 +37,7 @@ OTHER_TOOLS = (
     "pyproject.toml",
     "renovate.json",
 )
-"""Files that look like documents, but are none."""
+"""Files that look like documents, but belong to other tools."""
 
 _UNSAFE = re.compile(r'[%/\\:*?"<>|\x00-\x1f\x7f]|^\.|\.(?=schema$)')
 
@@ -51,11 +51,11 @@ class Owner(NamedTuple):
 
 @dataclass(frozen=True)
 class Match:
-    """The document of a file."""
+    """The document that a file maps to."""
 
     place: Place
     guessed: bool = False
-    """Whether nothing shows that its name is not meant in another way."""
+    """Whether the file name is ambiguous, and no evidence confirms this reading."""
 
 
 def format_of(path: PurePosixPath) -> str:
@@ -64,7 +64,7 @@ def format_of(path: PurePosixPath) -> str:
 
 
 def is_document(path: PurePosixPath) -> bool:
-    """Returns whether the name of a file is that of a document."""
+    """Returns whether a file is a configuration document, judging by its name."""
     return format_of(path) in FORMATS and not any(
         fnmatchcase(path.name, each) for each in OTHER_TOOLS
     )
@@ -77,9 +77,9 @@ def possible_applications(path: PurePosixPath) -> set[str]:
 
 
 def shows_application(path: PurePosixPath, place: Place) -> bool:
-    """Returns whether a file shows that its folder is about the application of its document.
+    """Returns whether a file proves that the pushed folder manages the application `place.application`.
 
-    `orders-api.yml` does not show that for `orders`, which may belong to another team.
+    For example, `orders-api.yml` is no proof for the application `orders`, which may belong to another team.
     """
     return place.profile in USUAL_PROFILES or _certain_owner(path) is not None
 
@@ -87,9 +87,10 @@ def shows_application(path: PurePosixPath, place: Place) -> bool:
 def match_files(
     files: Mapping[PurePosixPath, Collection[str]], stored: Collection[Place], label: str
 ) -> dict[PurePosixPath, Match]:
-    """Returns the document of each file.
+    """Returns the document that each file maps to.
 
-    `files`: with names that are said to be applications. `stored`: the documents in the cluster.
+    `files` maps each path to the application names that the user or the file declares. `stored` has the documents in
+    the cluster.
     """
     certain = {path: _certain_owner(path) for path in files}
     existing = {Owner(place.application, place.profile) for place in stored}
@@ -156,7 +157,7 @@ def _profile_of(path: PurePosixPath, owner: Owner) -> str:
 
 
 def _splits(stem: str) -> list[Owner]:
-    """Returns all ways to read a name, the longest application first."""
+    """Returns all ways to split a file name into application and profile, with the longest application first."""
     hyphens = [index for index in range(len(stem) - 2, 0, -1) if stem[index] == "-"]
     parts = [(stem, DEFAULT_PROFILE), *((stem[:index], stem[index + 1 :]) for index in hyphens)]
     return [Owner(unquote(application), unquote(profile)) for application, profile in parts]
@@ -181,7 +182,7 @@ def name_files(
 ) -> dict[Place, PurePosixPath]:
     """Returns new paths for documents, which `match_files` reads correctly for this cluster and for an empty one.
 
-    They are in the top folder, unless a name could be misread there. `beside`: the files that exist.
+    The paths are in the top folder, unless a name could be misread there. `beside` has the existing files.
     """
     unclear: set[str] = set()
     while True:
@@ -202,7 +203,7 @@ def name_files(
 
 
 def usual_paths(place: Place) -> list[PurePosixPath]:
-    """Returns the paths that the file of a document usually has, among them all that `name_files` gives it."""
+    """Returns the usual paths of a document's file, including every path that `name_files` may choose."""
     plain, in_folder = _path_of(place, False), _path_of(place, True)
     of_profile = PurePosixPath(
         _encode(place.profile), f"{_encode(place.application)}.{place.format}"
@@ -222,5 +223,5 @@ def _path_of(place: Place, in_folder: bool) -> PurePosixPath:
 
 
 def _encode(name: str) -> str:
-    """Returns a name as a part of a path that is not hidden, and can't lead to another folder."""
+    """Escapes a name for use in a path, so that it can neither hide the file nor lead to another folder."""
     return _UNSAFE.sub(lambda found: f"%{ord(found[0]):02X}", name)

@@ -10,12 +10,12 @@ from coordinator_client import Client, KeyValue, NotFound, PermissionDenied
 from coordinator_common.configuration.keys import ROOT, Place, place_of, prefix_of
 
 SCHEMAS = "/system/schemas"
-"""The key of a schema is this, followed by that of the document."""
+"""The key of a schema is this prefix followed by the key of its document."""
 
 
 @dataclass
 class Stored:
-    """Keys below `ROOT`."""
+    """The configuration keys (below `ROOT`) that were read from the cluster."""
 
     kvs: dict[bytes, KeyValue] = field(default_factory=dict)
     denied: dict[str, PermissionDenied] = field(default_factory=dict)
@@ -39,7 +39,10 @@ class Stored:
 
 
 def read_stored(client: Client, applications: Collection[str]) -> Stored:
-    """Returns all configuration; for a user who may not read all, that of `applications` and of its roles."""
+    """Returns all stored configuration.
+
+    If the user may not read all of it, this reads `applications` and the applications that the user's roles name.
+    """
     with contextlib.suppress(PermissionDenied):
         return Stored({kv.key: kv for kv in client.range_all(ROOT, prefix=True)})
     found = Stored()
@@ -54,12 +57,12 @@ def read_stored(client: Client, applications: Collection[str]) -> Stored:
 
 
 def _granted(client: Client) -> set[str]:
-    """Returns the applications that the permissions of the user name."""
+    """Returns the applications whose prefixes appear in the user's permissions."""
     found = set()
     for role in client.auth_status().roles:
         with contextlib.suppress(PermissionDenied, NotFound):
             for permission in client.get_role(role).permissions:
-                # A key of the application, if the permission is for its prefix.
+                # If the permission is for an application's prefix, this suffix makes a key that `place_of` can parse.
                 if place := place_of(permission.key + b"default/name"):
                     found.add(place.application)
     return found

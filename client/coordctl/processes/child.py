@@ -28,7 +28,7 @@ from coordinator_client._transport.mailbox_sync import Mailbox
 from coordinator_common.standard_streams import drop_output
 
 FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2 SIGWINCH SIGALRM SIGABRT SIGPWR")
-"""These make a server reload or report, and would kill its workers. So only the command itself gets them."""
+"""Signals that go only to the command itself. They make a server reload or report, but would kill its workers."""
 REQUESTS_TO_END = (signal.SIGTERM, *FROM_KEYBOARD)
 
 POLL_S = 0.1
@@ -55,7 +55,8 @@ def _warn(message: str) -> None:
     try:
         warn(message)
     except OSError:
-        # Its reader has ended. Python would fail to write the text again at exit, and change the exit code.
+        # The reader of standard error has exited. Discard the output, or Python would retry the write at exit, fail,
+        # and change the exit code.
         drop_output(sys.stderr)
 
 
@@ -82,19 +83,22 @@ class Child:
         kill_daemons: bool = False,
         daemon_warning: str = "these processes run on after the command",
     ) -> None:
-        """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
+        """Prepares the run without starting the command.
+
+        `before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
         `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
 
-        `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
-        ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
-        processes may take.
+        `variables` are added to the environment. All processes get SIGTERM when `may_run` returns False or the command
+        has ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long
+        the processes may take.
 
-        `remaining_s` returns in how many seconds all must have ended, even if this process is stopped; with 0, its
-        last answer stands. They get SIGTERM `notice_s` seconds before that.
+        `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
+        process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGTERM
+        `notice_s` seconds before the deadline.
 
         A daemon is a process in another session whose parent has ended. It outlives the command, unless `kill_daemons`
-        is set, `may_run` has returned False, or this process was told to stop while the daemon ran. Those that run
-        on are named after `daemon_warning`.
+        is set, `may_run` has returned False, or this process was told to stop while the daemon ran. Surviving daemons
+        are listed in a warning that begins with `daemon_warning`.
         """
         self._command = list(command)
         self._before_end = before_end
@@ -110,7 +114,7 @@ class Child:
         self._group_signals = group_signals.GroupSignals()
         self._received: set[int] = set()
         self._ran_at: dict[int, list[Process]] = {}
-        """For each request to end, the processes that ran when this process last saw it."""
+        """For each signal in REQUESTS_TO_END, the processes that were running when that signal last arrived."""
         self._fatal_signal = 0
         self._terminated = self._terminated_other_groups = False
         self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
@@ -135,7 +139,8 @@ class Child:
             ) as job,
             job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
         ):
-            # The news of the command's death can overtake the request to end that has caused it.
+            # Handle pending signals before sparing any daemon, because the command's exit can be reported before the
+            # signal that caused it.
             while not job.has_ended() or (job.survivors and self._signals):
                 self._step(job, control)
             interrupted = control is not None and control.was_interrupted()
@@ -162,7 +167,7 @@ class Child:
         return not self._asked_to_end and code not in (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
     def _deadline(self) -> tuple[float, float]:
-        # In this order, a pause between the two can only make it earlier.
+        # Read the clock first, so that a pause between the two calls can only make the deadline earlier.
         now_s, remaining_s = clock.now_s(), self._remaining_s()
         if remaining_s > 0:
             self._deadline_s = now_s + remaining_s - KILL_S
@@ -175,11 +180,12 @@ class Child:
             self._group_signals.expire()
         stopped_by = job.poll()
         resume = control and stopped_by and control.follow_stop(stopped_by)
-        # Before it continues, as a lock may have been lost while the job was stopped.
+        # Check before resuming the job, because a lock may have been lost while the job was stopped.
         self._end_if_due(job, control)
         if control and resume:
             if stopped_by in job_control.NEEDS_TERMINAL:
-                # Without a shell, this process is not stopped, and the command would stop again at once, without end.
+                # Avoid a busy loop: without a shell, this process is not stopped, and the resumed command would stop
+                # again at once.
                 time.sleep(POLL_S)
             control.resume()
 
@@ -187,7 +193,8 @@ class Child:
         self._received.add(number)
         reached_our_group = self._group_signals.take(number)
         if number in REQUESTS_TO_END:
-            # The command has got a signal to the group already, and may have started a daemon in reaction to it.
+            # A signal to the group has already reached the command, which may have reacted by starting a daemon. Only
+            # processes that started before the signal lose their protection as daemons.
             sent_after_s = self._group_signals.quiet_s if reached_our_group else math.inf
             ran = self._ran_at[number] = job.processes()
             job.never_spare(each for each in ran if each.started_by_s <= sent_after_s)
@@ -233,7 +240,8 @@ class Child:
             if not self._terminated:
                 self._terminated = self._terminated_other_groups = True
                 job.terminate()
-        # After a SIGTERM from outside, the command first gets the chance to end these in its own order.
+        # After a SIGTERM from outside, the command first gets the chance to shut down its other process groups in the
+        # order that it chooses.
         if (self.cut_short or lingered) and not self._terminated_other_groups:
             self._terminated_other_groups = True
             job.terminate_other_groups()

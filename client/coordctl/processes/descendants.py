@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 PR_SET_CHILD_SUBREAPER = 36
 STOP_S_MAX = 0.2
-"""How long processes may take to stop. Those of other users never do."""
+"""How long to wait for processes to stop after SIGSTOP. Other users' processes can't be stopped."""
 
 
 class Process(NamedTuple):
@@ -26,7 +26,7 @@ class Process(NamedTuple):
     running: bool
     ended: bool
     started_by_s: float
-    """The process had started by this time of `clock.now_s`. The kernel only tells the clock tick."""
+    """An upper bound for the start time, on the clock `clock.now_s`. The kernel reports only whole clock ticks."""
     name: str
 
 
@@ -56,7 +56,10 @@ def _parse(stat: bytes) -> Process:
 
 
 def find(root: int, skip: Callable[[Process], bool] = lambda _: False) -> list[Process]:
-    """Returns the descendants of a process, parents first. `skip` leaves out a child of it with its descendants."""
+    """Returns the descendants of the process `root`, parents first.
+
+    A direct child for which `skip` returns True is left out, together with its descendants.
+    """
     children: dict[int, list[Process]] = {}
     for name in filter(str.isdigit, os.listdir("/proc") if visible() else ()):
         with contextlib.suppress(OSError, ValueError), open(f"/proc/{name}/stat", "rb") as file:
@@ -69,16 +72,16 @@ def find(root: int, skip: Callable[[Process], bool] = lambda _: False) -> list[P
 
 
 def send(targets: Iterable[int], number: int) -> None:
-    """Signals processes, as far as they exist and that is allowed. A negative id means a process group."""
+    """Signals processes, ignoring any that are gone or may not be signalled. A negative id means a process group."""
     for target in targets:
         with contextlib.suppress(OSError):
             os.kill(target, number)
 
 
 def send_together(choose: Callable[[], list[Process]], group: int, number: int) -> None:
-    """Signals a process group and further processes, and continues those that were stopped.
+    """Sends a signal, and then SIGCONT, to a process group and to the processes that `choose` returns.
 
-    The further ones are stopped first. Otherwise one could start a child that misses the signal.
+    The processes outside the group are stopped first, so that they can't start a child that misses the signal.
     """
     targets: dict[int, None] = {}
     until_s, at_rest = time.monotonic() + STOP_S_MAX, False
@@ -91,5 +94,5 @@ def send_together(choose: Callable[[], list[Process]], group: int, number: int) 
             break
         at_rest = not new and not any(each.running for each in found)
     send([-group, *targets], number)
-    # Children first, so that their parents don't see them stopped.
+    # Resume children first, so that their parents don't see them stopped.
     send([*reversed(targets), -group], signal.SIGCONT)

@@ -12,7 +12,7 @@ import sys
 
 PR_SET_PDEATHSIG = 1
 IGNORED_BY_PYTHON = ("SIGPIPE", "SIGXFSZ")
-"""Signals that Python ignores; the command would inherit that."""
+"""Signals that Python ignores. They are reset, because the command would otherwise ignore them too."""
 EXIT_NOT_EXECUTABLE = 126
 EXIT_NOT_FOUND = 127
 
@@ -36,11 +36,11 @@ def main(command: list[str], environment: dict[bytes, bytes] | None = None) -> i
     variables = os.environb if environment is None else environment
     try:
         os.execvpe(command[0], command, variables)
-    except (FileNotFoundError, ValueError):  # The latter if the name is empty.
+    except (FileNotFoundError, ValueError):  # An empty name raises ValueError.
         print(f"coordctl: {command[0]}: command not found", file=sys.stderr)
         return EXIT_NOT_FOUND
     except OSError as error:
-        if error.errno == errno.ENOEXEC:  # A script without "#!", which cron and flock run, too.
+        if error.errno == errno.ENOEXEC:  # Run a script without "#!" in sh, like cron.
             os.execve("/bin/sh", ["sh", "-c", 'exec "$0" "$@"', *command], variables)
         print(f"coordctl: {command[0]}: {error.strerror}", file=sys.stderr)
         return EXIT_NOT_EXECUTABLE

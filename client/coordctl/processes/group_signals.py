@@ -27,23 +27,23 @@ def _pending(pid: int) -> int | None:
 
 
 def available() -> bool:
-    """Returns whether this system has what it takes."""
+    """Returns whether this system has `cat`, and a /proc that shows pending signals."""
     has_cat = shutil.which("cat", path=os.defpath) is not None
     return has_cat and descendants.visible() and _pending(os.getpid()) is not None
 
 
 class GroupSignals:
-    """The signals that the group has got since `start`."""
+    """Tracks the signals that the process group has received since `start`."""
 
     def __init__(self) -> None:
         self._cat: subprocess.Popen[bytes] | None = None
         self._seen = 0
-        """One bit for each signal."""
+        """A bit mask of the received signals that `take` has not consumed yet."""
         self.quiet_s = 0.0
-        """Each signal that is still to be taken was sent after this time of `clock.now_s`."""
+        """A time of `clock.now_s` that precedes all signals that `take` has not consumed yet."""
 
     def start(self) -> None:
-        """Starts a new process, as that is the only way to clear its pending signals."""
+        """Starts a new `cat`. Replacing the process is the only way to clear its pending signals."""
         with all_blocked():
             cat = subprocess.Popen(
                 ["cat"], env={}, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
@@ -52,7 +52,7 @@ class GroupSignals:
         self._cat = cat
 
     def close(self) -> None:
-        """Ends the process."""
+        """Records the pending signals of `cat`, and kills it."""
         if self._cat is not None:
             with self._cat:
                 self._seen |= _pending(self._cat.pid) or 0
@@ -67,13 +67,13 @@ class GroupSignals:
             self.quiet_s = now_s
 
     def take(self, number: int) -> bool:
-        """Returns whether the group has got a signal, and forgets that."""
+        """Returns whether the group has received the signal, and clears the record of that signal."""
         self._update()
         bit = self._seen & 1 << number - 1
         self._seen ^= bit
         return bool(bit)
 
     def expire(self) -> None:
-        """Forgets signals that were not taken. To be called whenever this process has got none for a while."""
+        """Forgets unconsumed signals. Call it whenever this process has received no signal for a while."""
         self._seen = 0
         self._update()

@@ -37,17 +37,17 @@ class Job:
         self._ending: set[int] = set()
         """Processes that were told to end. They don't count as daemons when their parent ends first."""
         self._stopped: set[int] = set()
-        """The ids and the sessions that `never_spare` was given."""
+        """The process ids and session ids of the processes that were passed to `never_spare`."""
         self.id = 0
-        """The command's process id. If it has a process group of its own, also the id of that."""
+        """The command's process id, which is also its group id if it has its own process group."""
         self.code: int | None = None
         """The command's exit code at the last `poll`, -n if signal n ended it; None while it runs."""
         self.expired = False
         """Whether the keeper has sent SIGTERM because of the deadline."""
         self.spares_daemons = False
-        """Whether orphans in another session, and their descendants, are no part of the job."""
+        """Whether orphans in another session, and their descendants, are left running as daemons."""
         self.survivors: list[Process] = []
-        """The processes that run on, once `has_ended` has returned True."""
+        """The daemons that are still running. The list is valid once `has_ended` has returned True."""
 
     def _send(self, *message: object) -> None:
         with contextlib.suppress(OSError):
@@ -88,7 +88,7 @@ class Job:
         return descendants.find(self._keeper.pid)
 
     def never_spare(self, processes: Iterable[Process]) -> None:
-        """Keeps these processes, and all that they start in their sessions, from counting as daemons."""
+        """Prevents these processes, and all others in their sessions, from being spared as daemons."""
         for each in processes:
             self._stopped |= {each.id, each.session}
 
@@ -99,7 +99,7 @@ class Job:
         return [each for each in self._find() if each.group == os.getpgrp()]
 
     def signal_command(self, number: int, *, reached_our_group: bool) -> None:
-        """Sends a signal to the command alone, unless it has got it as a member of this process's group."""
+        """Signals only the command itself, unless the signal has already reached it through our process group."""
         with contextlib.suppress(OSError):
             if self.code is None and not (
                 reached_our_group and os.getpgid(self.id) == os.getpgrp()
@@ -111,31 +111,32 @@ class Job:
         descendants.send([-self.id], number)
 
     def interrupt(self, number: int, *, reached_our_group: bool = False) -> None:
-        """Sends a signal to those that a terminal would reach: all that have not made a group of their own."""
+        """Signals the processes that a terminal would reach, which excludes descendants in other process groups."""
         descendants.send_together(
             list if reached_our_group else self._in_our_group, self.id, number
         )
 
     def terminate(self) -> None:
-        """Sends SIGTERM to all."""
+        """Sends SIGTERM to all processes of the job."""
         self._ending.update(each.id for each in self._find())
         descendants.send_together(self._find, self.id, signal.SIGTERM)
 
     def _other_groups(self, processes: list[Process]) -> list[int]:
-        # To `kill`, the groups 0 and 1 would mean ours, and all processes.
+        # Exclude the groups 0 and 1, because `kill` takes 0 for our own group and -1 for all processes.
         groups = {each.group for each in processes} - {self.id, os.getpgrp(), 0, 1}
         return [-group for group in groups]
 
     def terminate_other_groups(self) -> None:
-        """Sends SIGTERM to those that `interrupt` does not reach."""
+        """Sends SIGTERM to the process groups that `interrupt` does not reach."""
         groups = self._other_groups(self._find())
         for number in (signal.SIGTERM, signal.SIGCONT):
             descendants.send(groups, number)
 
     def kill(self) -> None:
-        """Sends SIGKILL to all."""
+        """Sends SIGKILL to all processes of the job."""
         found = self._find()
-        # No fork escapes a signal to its group. But a daemon that is spared may share one with the others.
+        # Signalling whole groups also catches newly forked processes. But don't do so if daemons are spared, because a
+        # daemon may share a group with processes that must be killed.
         groups = [] if self.spares_daemons else self._other_groups(found)
         descendants.send([-self.id, *groups, *(each.id for each in found)], signal.SIGKILL)
 
@@ -144,7 +145,7 @@ class Job:
         self.survivors = []
         if self._keeper_ended or not self.spares_daemons:
             return self._keeper_ended
-        # A search misses a process that is started meanwhile by one that ends, so there are two.
+        # Search twice, because a search can miss the new child of a process that exits during the search.
         found = self.processes()
         orphans = [each for each in found if each.parent == self._keeper.pid]
         if all(map(self._is_spared, orphans)) and not self._find():
@@ -158,7 +159,7 @@ def _as_bytes(text: str) -> str:
 
 
 def _kill_orphans(others: set[int]) -> None:
-    """Kills what this process has adopted from a keeper that died. `others` are its earlier descendants."""
+    """Kills the processes adopted from a dead keeper. `others` are unrelated descendants, which are left alone."""
     while found := descendants.find(os.getpid(), lambda each: each.id in others):
         descendants.send((each.id for each in found), signal.SIGKILL)
         os.waitpid(found[0].id, 0)
@@ -176,9 +177,9 @@ def started(
 ) -> Iterator[Job]:
     """Starts a command with further environment variables. An exception in the block kills all its descendants.
 
-    Another thread calls `on_signal` with what the command sends to its parent, and with SIGCHLD when `poll` has news.
-    Without `shared_group`, the command gets a process group of its own. With `terminal`, that group replaces this
-    process's as the foreground group.
+    Another thread calls `on_signal` with each signal that the command sends to its parent, and with SIGCHLD when `poll`
+    has news. Without `shared_group`, the command gets a process group of its own. With `terminal`, the new group
+    replaces this process's group in the terminal's foreground.
     """
     settings = [
         f"{name}={text}" for name, text in {**environment.given(), **variables}.items() if name
@@ -191,7 +192,7 @@ def started(
         with theirs, all_blocked() as blocked:
             process = subprocess.Popen(
                 [sys.executable, "-ISc", KEEPER, Path(__file__).parents[2], str(theirs.fileno())],
-                # The command gets what the caller has opened for it, as with `3>log` or `<(…)`.
+                # The command inherits the caller's file descriptors, such as from `3>log` or `<(…)`.
                 pass_fds=[theirs.fileno(), *keeper.open_descriptors()],
             )
         descendants.adopt_orphans(True)

@@ -40,7 +40,7 @@ class JobControl:
             return False
 
     def _pass_terminal(self, old: int, new: int) -> bool:
-        """Returns whether the old group had it."""
+        """Passes the terminal from group `old` to group `new`. Returns False if `old` was not in the foreground."""
         if self._terminal is None or not self._in_foreground(old):
             return False
         with contextlib.suppress(OSError):
@@ -48,7 +48,7 @@ class JobControl:
         return True
 
     def resume(self) -> None:
-        """Lets the stopped command go on, with the terminal if it should have it."""
+        """Resumes the stopped command, and first moves it to the foreground if it should have the terminal."""
         if self._wanted:
             self._pass_terminal(os.getpgrp(), self._job.id)
         self._job.signal_own_group(signal.SIGCONT)
@@ -61,7 +61,7 @@ class JobControl:
             self._job.signal_command(signal.SIGWINCH, reached_our_group=False)
 
     def suspend(self) -> None:
-        """Handles SIGTSTP. This process only stops once the command has, which must not run unattended."""
+        """Handles SIGTSTP. The command is stopped before this process, so that it never runs unsupervised."""
         self._suspending = True
         self._job.signal_own_group(signal.SIGTSTP)
 
@@ -76,16 +76,16 @@ class JobControl:
         had_terminal = self._pass_terminal(self._job.id, os.getpgrp())
         if not (had_terminal or needs_terminal or suspending):
             return False
-        # The terminal would have stopped the script or the pipeline as well.
+        # Stop the whole group if the terminal caused the stop, as it would have stopped the script or pipeline too.
         _signal_own(signal.SIGTSTP, signal.SIG_DFL, whole_group=not suspending)
         return True
 
     def was_interrupted(self) -> bool:
-        """Before `finish`, returns whether the command has died of a key's signal while it had the terminal."""
+        """Returns whether SIGINT or SIGQUIT killed the command while it had the terminal. Call it before `finish`."""
         return -(self._job.code or 0) in FROM_KEYBOARD and self._in_foreground(self._job.id)
 
     def finish(self) -> None:
-        """Takes the terminal back. If its Ctrl-C has ended the command, the script or the pipeline gets that too."""
+        """Takes the terminal back. If Ctrl-C killed the command, passes the signal on to the script or pipeline."""
         interrupted = self.was_interrupted()
         self._pass_terminal(self._job.id, os.getpgrp())
         if interrupted and self._job.code:

@@ -1,8 +1,8 @@
 """The keeper: a process between coordctl and a command, which ends the command's descendants if coordctl can't.
 
-The keeper kills them when its socket to coordctl closes, which happens however coordctl dies. It also ends them at a
-deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process group, so it is not
-stopped or killed together with that group. It runs without site-packages.
+The keeper kills the descendants when its socket to coordctl closes, which happens however coordctl dies. It also ends
+them at a deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process group, so
+it is not stopped or killed together with that group. It runs without site-packages.
 
 Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
 the arguments of `_start`. The keeper sends pairs of an event and a number.
@@ -42,7 +42,7 @@ def open_descriptors() -> list[int]:
 def _start(
     command: list[str], environment: list[str], blocked: list[int], own_group: bool, terminal: bool
 ) -> int:
-    """Returns the command's process id. Each character of the texts stands for a byte."""
+    """Starts the command, and returns its process id. The strings are bytes that were decoded as Latin-1."""
     waiting, ready = os.pipe()
     if (pid := os.fork()) == 0:
         os.close(ready)
@@ -55,17 +55,18 @@ def _start(
         variables = dict(each.encode("latin-1").split(b"=", 1) for each in environment)
         os._exit(die_with_parent.main(words, variables))
     # A group only has job control while one of its processes has a parent in another group of the same session. The
-    # keeper must be that parent for a new group, and must not become it for the caller's.
+    # keeper must be that parent for a new group, and must not become such a parent for the caller's group.
     if own_group:
         os.setpgid(pid, pid)
-        # Before the command runs. Later it would need a SIGCONT too, which could undo a Ctrl-Z.
+        # Hand over the terminal before the command runs. Doing so later would also need a SIGCONT, which could undo a
+        # Ctrl-Z.
         with contextlib.suppress(OSError):
             if terminal and os.tcgetpgrp(0) == os.getpgrp():
                 os.tcsetpgrp(0, pid)
         os.setpgid(0, 0)
     else:
         os.setsid()
-        # The command did not exist yet when the group got these.
+        # Forward the signals that the group received before the command existed.
         for number in signal.sigpending():
             os.kill(pid, number)
     os.write(ready, b"1")
@@ -73,7 +74,7 @@ def _start(
 
 
 class Keeper:
-    """Starts the command, and attends to it until all its descendants have ended."""
+    """Starts the command, and supervises it until all its descendants have ended."""
 
     def __init__(self, socket: int) -> None:
         self._socket = socket
@@ -90,7 +91,7 @@ class Keeper:
             os.write(self._socket, json.dumps([event, number]).encode() + b"\n")
 
     def _receive(self) -> None:
-        """Raises OSError once coordctl has ended."""
+        """Reads and handles messages from coordctl. Raises OSError once coordctl has exited."""
         if not (received := os.read(self._socket, 1 << 16)):
             raise BrokenPipeError
         *lines, self._unread = (self._unread + received).split(b"\n")
@@ -109,7 +110,8 @@ class Keeper:
                 if change[0] == self._command:
                     self._report("status", change[1])
             return True
-        # Where orphans are not adopted. macOS refuses the signal if only zombies are left.
+        # On systems where the keeper can't adopt orphans, probe the command's process group instead. macOS refuses the
+        # signal if only zombies are left.
         try:
             os.killpg(self._command, 0)
         except OSError:
@@ -117,7 +119,7 @@ class Keeper:
         return True
 
     def _relay_signal(self) -> None:
-        """What the command sends to its parent is meant for coordctl."""
+        """Reports to coordctl a signal that the command has sent to its parent, which is the keeper."""
         if sys.platform == "linux":
             got = signal.sigtimedwait(signal.valid_signals() - {signal.SIGCHLD}, 0)
             if got is not None and got.si_pid == self._command:
@@ -127,7 +129,7 @@ class Keeper:
         return descendants.find(os.getpid())
 
     def _attend(self) -> None:
-        """Returns when no process is left, or all must be killed."""
+        """Supervises the processes until none is left, or the deadline for SIGKILL has passed."""
         woken, wake = os.pipe()
         os.set_blocking(wake, False)
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -151,7 +153,7 @@ class Keeper:
                 return
 
     def run(self) -> None:
-        """Returns when no process is left."""
+        """Starts and supervises the command, and finally kills all remaining processes."""
         try:
             with contextlib.suppress(ConnectionError):
                 while not self._command:

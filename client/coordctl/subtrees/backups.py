@@ -28,15 +28,15 @@ from coordinator_common.subtrees.kinds import acts_for_author, named_owner
 
 MAGIC = stored.FILE_MAGIC
 STATE_VERSION_MAX = 5
-"""A later state may have details of keys that this module would drop."""
+"""The newest supported state version. A later version may have key metadata that this module would drop."""
 
 _CONSUL = b"/consul/"
-"""Where Consul's keys usually are. A backup does not have the setting."""
+"""The default prefix of Consul's keys. A backup does not record the setting `consul_prefix`."""
 _PIECE_BYTES = 64 * 1024
 
 
 class Spool(Protocol):
-    """Holds the items."""
+    """Temporary storage for the items that are read from a backup."""
 
     def get(self, key: bytes) -> Item | None: ...
 
@@ -46,9 +46,9 @@ class Spool(Protocol):
 
 
 def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: Spool) -> None:
-    """Puts the included items, which begin with `start`, into a spool. Raises InvalidDocument, and OSError.
+    """Puts the items that `includes` accepts into a spool. Raises InvalidDocument or OSError.
 
-    `file`: after MAGIC.
+    `file` must be positioned after MAGIC. `start` is the key or prefix that `includes` selects.
     """
     try:
         import zstandard
@@ -139,11 +139,11 @@ class _Loader:
         self._sequences: dict[bytes, int] = {}
         self._root = b""
         self._parent_acl: tuple[AclEntry, ...] = ()
-        """Of the key just above the selection, whose folder is in it."""
+        """The ACL of the selection's parent key. That key is not selected, but its folder is, and needs the ACL."""
         self._locks: dict[bytes, int] = {}
         """The sessions of the included keys that Consul's clients have locked."""
         self._releasing: set[bytes] = set()
-        """The records of Consul's sessions whose keys outlive them."""
+        """The record keys of the Consul sessions that release their keys when they end, instead of deleting them."""
 
     def run(self, frames: Iterable[tuple[Section, Raw]]) -> None:
         section = None
@@ -207,7 +207,7 @@ class _Loader:
         flags = kv.flags or (0 if kv.key.startswith(_CONSUL) else None)
         author = UNKNOWN_AUTHOR if author.startswith("\0") else author
         details = Details(flags, kv.lock_index, 0, _details_of(kv.znode), author)
-        # Only whether it has a session matters, as that is none of any running cluster.
+        # Record only whether the key has a session, because the id means nothing in a running cluster.
         self._spool.put(Item(kv.key, kv.value, details, int(bool(session))))
 
     def _folder(self, folder: stored.Folder) -> None:

@@ -49,26 +49,31 @@ _from_file = click.option(
     metavar="FILE",
     help="Read the keys from an export or a backup.",
 )
-_overwrite = click.option("--overwrite", is_flag=True, help="Replace keys that exist and differ.")
+_overwrite = click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace existing keys at the destination that differ from the source.",
+)
 _skip_existing = click.option(
-    "--skip-existing", is_flag=True, help="Leave keys that exist as they are."
+    "--skip-existing", is_flag=True, help="Skip keys that already exist at the destination."
 )
 _delete = click.option(
     "--delete",
     is_flag=True,
-    help="Also delete the keys at the destination that the source lacks, and name them.",
+    help="Also delete the keys at the destination that the source lacks, and list them.",
 )
 _whole_prefix = click.option(
     "--whole-prefix",
     is_flag=True,
-    help="Let --delete reach all of the destination, also beyond what the source covers.",
+    help="Let --delete remove keys anywhere below the destination prefix, even outside the range that the source "
+    "covers.",
 )
 _to = click.option(
     "--to",
     type=arguments.key,
     shell_complete=completion.keys,
     metavar="PREFIX",
-    help="Replace the prefix of the keys by this one.",
+    help="Rename the keys by replacing their selected prefix with this prefix.",
 )
 
 
@@ -78,13 +83,13 @@ def _other_cluster(command: CommandT) -> CommandT:
             "--to-endpoints",
             type=arguments.text,
             metavar="HOST:PORT,…",
-            help="Nodes of the cluster that has TO.",
+            help="The endpoints of the destination cluster, if TO is in another cluster.",
         ),
         click.option(
             "--to-context",
             type=arguments.text,
             metavar="NAME|DIR/",
-            help="Context of the cluster that has TO.",
+            help="The context of the destination cluster, if TO is in another cluster.",
         ),
     )
     for decorate in decorators:
@@ -98,7 +103,10 @@ class _Places(ExitStack):
     _own: Cluster | None = None
 
     def cluster(self, context: str | None = None, endpoints: str | None = None) -> Cluster:
-        """Returns the cluster of the shared options, or another one, which gets nothing of their context."""
+        """Connects to the cluster that the arguments name, or by default to the cluster of the shared options.
+
+        A cluster named by the arguments inherits no settings from the context of the shared options.
+        """
         if context is None and endpoints is None:
             self._own = self._own or Cluster(self.enter_context(options().connect()))
             return self._own
@@ -127,7 +135,7 @@ class _Places(ExitStack):
 
 
 def _words_for(context: str | None, endpoints: str | None) -> list[str]:
-    """Returns the options by which another command reaches the cluster of --to-context and --to-endpoints."""
+    """Returns the options that connect a printed command to the cluster of --to-context and --to-endpoints."""
     own = connection_words() if endpoints and not context else []
     given = dict(zip(own[::2], own[1::2], strict=True)) | {
         "--context": context,
@@ -171,7 +179,7 @@ def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
 @_from_file
 @_to
 @click.option(
-    "--csv", "as_csv", is_flag=True, help="Write a table for spreadsheets instead of JSON lines."
+    "--csv", "as_csv", is_flag=True, help="Write CSV for spreadsheets instead of JSON lines."
 )
 @shared_options
 def export(
@@ -179,8 +187,8 @@ def export(
 ) -> None:
     """Writes all keys with a prefix to FILE or standard output, as they are at one revision.
 
-    They keep their ACLs, flags and sequence counters. Keys of sessions are left out. FILE appears only when it is
-    complete. Exits with 3 if there are no such keys.
+    The export includes ACLs, flags and sequence counters. Keys that belong to a session are left out. FILE appears only
+    when it is complete. Exits with 3 if there are no such keys.
     """
     report, writer = Report(), ExportWriter(as_csv=as_csv)
     if from_file and file != "-" and os.path.realpath(file) == os.path.realpath(from_file):
@@ -210,7 +218,10 @@ def export(
 
 
 def _stated_part(source: Source) -> bytes:
-    """Returns what a file's own prefix adds to the selected one. A copy of an export covers no more than that did."""
+    """Returns the part of a source file's declared prefix that extends beyond the selected prefix.
+
+    A copy of an export must not claim to cover more keys than the original did.
+    """
     if not isinstance(source, FileKeys) or not source.coverage.stated:
         return b""
     return source.reach(renamed=False)[len(source.selection.key) :]
@@ -238,7 +249,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
     "--prefix",
     type=arguments.key,
     shell_complete=completion.keys,
-    help="Import only the keys that start with this.",
+    help="Import only the keys that start with this prefix.",
 )
 @_to
 @_skip_existing
@@ -255,12 +266,12 @@ def import_keys(
     whole_prefix: bool,
     dry_run: bool,
 ) -> None:
-    """Writes the keys of an export or a backup, over those of the same names. FILE - is standard input.
+    """Imports the keys of an export or a backup, and overwrites existing keys. Use - as FILE for standard input.
 
-    It also reads the output of `consul kv export` and `etcdctl get -w json`.
+    The command also reads the output of `consul kv export` and `etcdctl get -w json`.
 
-    Nothing is written unless the whole file can be read. Keys that can't be written with all that belongs to them are
-    named, and the exit code is 1. If it is interrupted, run it again.
+    Nothing is written unless the whole file can be read. Keys that can't be written with all their metadata are
+    reported, and the exit code is 1. If the import is interrupted, run it again.
     """
     if prefix is None and (to is not None or delete):
         raise click.UsageError("--to and --delete need --prefix; '' stands for all keys")
@@ -314,10 +325,11 @@ def cp(
     whole_prefix: bool,
     dry_run: bool,
 ) -> None:
-    """Copies a key, or all keys below FROM if both end with a slash, as they are at one revision.
+    """Copies a key, or all keys below FROM if both FROM and TO end with a slash. All keys are read at one revision.
 
-    They keep their ACLs, flags and sequence counters. Keys of sessions are left out. With --revision, TO may be FROM,
-    to bring back what was there. If it is interrupted, run it again.
+    The copies keep their ACLs, flags and sequence counters. Keys that belong to a session are left out. With
+    --revision, TO may equal FROM, which restores the keys from that revision. If the command is interrupted, run it
+    again.
     """
     if overwrite and skip_existing:
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
@@ -353,11 +365,13 @@ def mv(
     overwrite: bool,
     dry_run: bool,
 ) -> None:
-    """Moves a key, or all keys below FROM if both end with a slash, with their ACLs, flags and sequence counters.
+    """Moves a key, or all keys below FROM if both FROM and TO end with a slash.
 
-    It changes nothing if a key can't be moved. It moves some hundred keys at a time, and deletes none before its copy
-    is written. Keys that others write meanwhile stay and are named, and the exit code is 1. Then, or if it is
-    interrupted, run it again.
+    The keys keep their ACLs, flags and sequence counters.
+
+    Nothing is changed if any key can't be moved. Keys are moved a few hundred at a time, and no key is deleted before
+    its copy is written. Keys that other clients write during the move stay in place and are reported, and the exit code
+    is 1. In that case, or after an interruption, run the command again.
     """
     selection, target = _selections(old, new)
     with _Places() as places:
@@ -371,7 +385,7 @@ def mv(
         Transfer(source, cluster, target, report, overwrite).move()
 
 
-@click.command(short_help="Names the keys that differ between two sets of keys.")
+@click.command(short_help="Lists the keys that differ between two sets of keys.")
 @click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
 @click.argument(
     "new", metavar="[TO]", type=arguments.key, shell_complete=completion.keys, required=False
@@ -402,10 +416,10 @@ def diff(
     to_context: str | None,
     to_endpoints: str | None,
 ) -> None:
-    """Names the keys that differ: - only in FROM, + only in TO, ~ changed.
+    """Lists the keys that differ, marked with - (only in FROM), + (only in TO) or ~ (changed).
 
-    TO is FROM by default. With a slash at the end, they stand for all keys below them. Keys of sessions are ignored.
-    Exits with 1 if there are differences, and with 3 if neither side has keys.
+    TO defaults to FROM. If both end with a slash, all keys below them are compared. Keys that belong to a session are
+    ignored. Exits with 1 if there are differences, and with 3 if neither side has keys.
     """
     selection, target = _selections(old, old if new is None else new)
     elsewhere = to_context is not None or to_endpoints is not None

@@ -10,7 +10,7 @@ from coordinator_common.subtrees.items import HIDDEN, NO_ZNODE, Item, ZnodeDetai
 def paired(
     left: Iterable[Item], right: Iterable[Item]
 ) -> Iterator[tuple[Item | None, Item | None]]:
-    """Yields the items of both sides that have the same place, in order; None where a side has none."""
+    """Yields pairs of items with the same `place`, in order. An item that only one side has is paired with None."""
     lefts, rights = iter(left), iter(right)
     a, b = next(lefts, None), next(rights, None)
     while a is not None or b is not None:
@@ -22,10 +22,11 @@ def paired(
 
 
 def differences(old: Item, new: Item) -> list[str]:
-    """Returns the names of what differs. Versions and times don't count, nor do counters that have only advanced."""
+    """Returns the names of the attributes that differ, ignoring versions, times and counters that only advanced."""
     a, b = old.details, new.details
     x, y = a.znode or NO_ZNODE, b.znode or NO_ZNODE
-    # A folder shows its znode only while that has children, and a container its counter only while it has none.
+    # Some metadata is only compared if both sides report it. A folder has znode metadata only while the znode has
+    # children, and a container reports its counter only while it has no children.
     both = a.znode is not None and b.znode is not None
     found = {
         "value": old.value != new.value or (both and x.null != y.null),
@@ -40,7 +41,7 @@ def differences(old: Item, new: Item) -> list[str]:
 
 
 def _acl(znode: ZnodeDetails, other: ZnodeDetails) -> set[tuple[int, str, str]]:
-    """Returns an ACL, without hashes if the other one has none."""
+    """Returns the ACL of `znode` for comparison, with its password hashes hidden if `other` hides its hashes."""
     return {
         (
             each.perms,

@@ -24,11 +24,11 @@ from coordinator_common.subtrees.messages import message_of
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
 ATTEMPTS_MAX = 3
-"""How often a page is sent if its replies are lost."""
+"""The maximum number of times that a page is sent if its replies are lost."""
 VERSIONS_SEARCHED = 20
 """How many changes of a key are searched for the write whose reply was lost."""
 REVERSAL_PAGES = 3
-"""To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
+"""The size, in pages, of the request that undoes one page of a move: writes, deletes, and their folders."""
 
 Outcome = pb.WriteSubtreeResponse.Outcome
 SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
@@ -37,7 +37,7 @@ DONE = (SAME, CREATED, CHANGED, DELETED)
 HELD_BACK = "it stays, as other keys can't be written"
 
 _OF_ONE_ITEM = ("LIMIT_EXCEEDED", "SCHEMA_VIOLATION", "INVALID_ARGUMENT")
-"""The reasons for which a page may be refused because of its size, or of one item."""
+"""The error reasons that may be caused by a page's size or by a single item in it."""
 
 
 class Change(NamedTuple):
@@ -50,7 +50,7 @@ class Change(NamedTuple):
 
 
 class Result(NamedTuple):
-    """What became of a change."""
+    """The outcome of a change."""
 
     change: Change
     outcome: Outcome
@@ -59,7 +59,7 @@ class Result(NamedTuple):
 
 @dataclass
 class Mover:
-    """See `coordinator.v1.WriteSubtreeRequest` for the options."""
+    """Writes changes to a cluster, page by page. See `coordinator.v1.WriteSubtreeRequest` for the options."""
 
     cluster: Cluster
     overwrite: bool = False
@@ -67,14 +67,14 @@ class Mover:
     origin_revision: int = 0
     dry_run: bool = False
     revisions: list[int] = field(default_factory=list)
-    """Gets the revisions in which keys were changed."""
+    """The list to which the mover adds each revision in which it changed keys."""
     planned: Callable[[bytes], Change | None] = lambda key: None
-    """For a dry run: returns the change of a key, which an earlier page would have made."""
+    """In a dry run, looks up the planned change of a key, which an earlier page of a real run would have made."""
     scale: int = 1
     """How many times larger than usual a page may be."""
 
     def run(self, changes: Iterable[Change]) -> Iterator[list[Result]]:
-        """Makes changes, which are in the order of their items, and yields the results of each page.
+        """Applies changes, which must be sorted by `Item.place`, and yields the results of each page.
 
         A change that is refused does not stop the others. Raises CoordinatorError.
         """
@@ -87,7 +87,7 @@ class Mover:
             yield results
 
     def _repeat(self, above: Sequence[Change], page: Sequence[Change], since: int) -> list[Result]:
-        """Completes a page whose reply was lost, and returns what all attempts have done after the revision `since`."""
+        """Retries a page whose reply was lost. Returns the combined results of all attempts after revision `since`."""
         try:
             for _ in range(ATTEMPTS_MAX - 2):
                 with suppress(errors.OutcomeUnknown):
@@ -106,7 +106,7 @@ class Mover:
         _, changed_again = self._written(page, since)
         rest = [each for each in page if each.item.is_folder or each.item.key not in changed_again]
         results = {each.change.item.place: each for each in self._write(above, rest)}
-        # An earlier attempt may have arrived only now.
+        # Search history again, because an earlier attempt may have been applied only now.
         outcomes, _ = self._written(page, since)
         found = (results.get(each.item.place) or Result(each, SAME) for each in page)
         return [
@@ -119,9 +119,9 @@ class Mover:
     def _written(
         self, page: Sequence[Change], since: int
     ) -> tuple[dict[bytes, Outcome], set[bytes]]:
-        """Notes the later revisions that have made changes of a page, and no others.
+        """Finds the revisions after `since` that contain only this page's changes, and adds them to `revisions`.
 
-        Returns what they did to each key, and those of these keys that were changed again.
+        Returns the outcome for each key in those revisions, and the keys that were changed again afterwards.
         """
         keys = [each for each in page if not each.item.is_folder]
         wanted = {each.item.key: None if each.delete else each.item.value for each in keys}
@@ -190,7 +190,7 @@ class Mover:
             for each in folders
             if each.details.znode and each.details.znode.acl
         )
-        # A schema must fit its document as an earlier page will have left it.
+        # A schema must be checked against the version of its document that an earlier page will write.
         documents = (
             self.planned(each.item.key.removeprefix(SCHEMAS) + end)
             for each in page
@@ -221,7 +221,7 @@ class Mover:
         if any(each.outcome != SAME for each in keys):
             return [revision]
         if keys and self.move:
-            # The outcome does not show whether the origin of an equal key was deleted.
+            # Ask history, because the outcome SAME does not show whether the key's origin was deleted.
             request = pb.ListChangesRequest(revision=revision, prefix=keys[0].change.origin)
             with suppress(errors.Compacted):
                 found = self.cluster.ask(LIST_CHANGES, request).keys
@@ -253,7 +253,9 @@ def _message(change: Change) -> pb.SubtreeChange:
 def _pages(
     changes: Iterable[Change], items_max: int = 0, skip: int = 0, scale: int = 1
 ) -> Iterator[tuple[list[Change], list[Change]]]:
-    """Yields pages, each with the folders in which it begins. The first `skip` changes are only such folders.
+    """Yields each page, preceded by the folders from earlier pages that contain its first item.
+
+    The first `skip` changes count as folders from earlier pages.
 
     No page ends between a folder and its first item: the znode of a folder exists only with a child, and must have its
     ACL from the start.

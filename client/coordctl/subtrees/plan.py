@@ -21,7 +21,7 @@ _ONE = "key = ? AND folder = ? AND stage = ?"
 
 @contextmanager
 def spooling() -> Iterator[sqlite3.Connection]:
-    """Gives a database in a temporary file, so that the size of a plan is not limited by memory."""
+    """Yields a database in a temporary file, so that the size of a plan is not limited by memory."""
     try:
         with closing(sqlite3.connect("")) as spool:
             yield spool
@@ -30,7 +30,10 @@ def spooling() -> Iterator[sqlite3.Connection]:
 
 
 class Plan:
-    """Changes in numbered stages. In each, no delete precedes a write. Methods raise CoordinatorError."""
+    """A command's changes, in numbered stages. Methods raise CoordinatorError.
+
+    Within a stage, no delete is applied before a write.
+    """
 
     def __init__(
         self,
@@ -39,7 +42,7 @@ class Plan:
         report: Report,
         judged: Callable[[Result], Result | None],
     ) -> None:
-        """`judged`: returns what a result means for the command; None: the key is skipped."""
+        """`judged` lets the command reinterpret each result. It returns None if the key counts as skipped."""
         self._sql = spool.execute
         self._writer = writer
         self._report = report
@@ -48,7 +51,7 @@ class Plan:
         self.stages: dict[int, int] = {}
         """The revision at which the items of each stage were read."""
         self.incomplete = False
-        """Something can't be written, so no change is made that could remove its last copy."""
+        """Whether some key can't be written. If so, changes that could remove the last copy of a value are skipped."""
         self._sql(
             "CREATE TABLE plan (key BLOB, folder INT, stage INT, deletes INT, removes INT, "
             "outcome INT, note TEXT, change BLOB, PRIMARY KEY (key, folder, stage))"
@@ -56,7 +59,11 @@ class Plan:
         self._sql("CREATE INDEX stages ON plan (stage, key, folder)")
 
     def add(self, change: Change, stage: int, revision: int = 0, *, removes: bool = False) -> None:
-        """`revision`: at which the item was read. `removes`: it waits for the earlier writes, as a delete does."""
+        """Adds a change whose item was read at `revision`.
+
+        `removes` marks a write that may destroy the last copy of a value. Like a delete, it is skipped if an earlier
+        write has failed.
+        """
         self.stages[stage] = revision or self.stages.get(stage, 0)
         self._count += not change.item.is_folder
         row = *change.item.place, stage, change.delete, removes or change.delete
@@ -74,12 +81,12 @@ class Plan:
         return first or b"", last or b""
 
     def stale_keys(self) -> Iterator[bytes]:
-        """Yields the keys that the check has found at another revision than expected."""
+        """Yields the keys that did not have the expected revision during `check`."""
         for (key,) in self._sql("SELECT key FROM plan WHERE outcome = ?", (mover.STALE,)):
             yield key
 
     def check(self) -> set[mover.Outcome]:
-        """Changes nothing. Names and drops the changes that the cluster refuses, and returns their outcomes."""
+        """Does a dry run. Reports and drops the changes that the cluster refuses, and returns their outcomes."""
         refusals, done = set[mover.Outcome](), 0
         for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))
@@ -120,7 +127,7 @@ class Plan:
 
     def _rehearsals(self) -> Iterator[tuple[int, Mover, Iterator[Result]]]:
         yield from self._batches()
-        # Deletes that are held back make no room for the writes beside them.
+        # If deletes will be skipped, check the writes of their stages again, without the space that they would free.
         for stage in filter(self._is_mixed, sorted(self.stages) if self.incomplete else ()):
             writer = replace(self._writer, origin_revision=self.stages[stage])
             yield stage, writer, self._read(stage, "NOT removes", False)
@@ -131,7 +138,11 @@ class Plan:
         return len(kinds.fetchall()) > 1
 
     def _batches(self, *, checked: bool = False) -> Iterator[tuple[int, Mover, Iterator[Result]]]:
-        """A stage that fits into a page is one batch: it is atomic, and needs no room for both halves of a move."""
+        """Yields the batches of each stage: first its writes, then its deletes.
+
+        A stage that fits into one page is a single batch instead. That batch is atomic, so moved keys need no space for
+        both the original and the copy.
+        """
         for stage, revision in sorted(self.stages.items()):
             scale = mover.REVERSAL_PAGES if self._is_mixed(stage) else 1
             changes = (each.change for each in self._read(stage, "1", False))

@@ -36,10 +36,10 @@ _WHY = {
 
 
 class Report:
-    """Of one command. Progress and problems go to standard error."""
+    """The report of one command. Progress and problems go to standard error."""
 
     def __init__(self, *, dry_run: bool = False, elsewhere: Iterable[str] = ()) -> None:
-        """`elsewhere`: the options that reach the other cluster, if the command writes to one."""
+        """`elsewhere` has the options that connect to the second cluster, if the command writes to one."""
         self._elsewhere = [*elsewhere]
         self.revisions: list[int] = []
         self._others: list[int] = []
@@ -80,7 +80,7 @@ class Report:
         self.result(document | ({"differs": names} if names else {}), text)
 
     def result(self, document: output.Json, text: str) -> None:
-        """Prints a line. The command goes on if nobody reads it, so that its exit code stays true."""
+        """Prints a line. A closed pipe does not stop the command, so that its exit code still reflects the result."""
         try:
             self._printer.result(document, text)
         except BrokenPipeError:
@@ -93,12 +93,12 @@ class Report:
             print_error(message)
 
     def fail(self, key: bytes, why: str) -> None:
-        """Names a key for which the command is not done."""
+        """Reports and counts a key for which the command has failed."""
         self.failed += 1
         self.tell(f"{output.key(key)}: {why}")
 
     def add(self, results: Iterable[mover.Result | None]) -> None:
-        """Counts keys. Names those that are deleted or left undone, and in a dry run all that would change."""
+        """Counts the results, and prints deleted and failed keys. A dry run prints every key that would change."""
         for result in results:
             if result is None:
                 self.counts["skipped"] += 1
@@ -119,9 +119,10 @@ class Report:
 
     @contextmanager
     def writing(self) -> Iterator[Callable[[], None]]:
-        """For the block that writes. It says how to undo that, and how far it came if it ends early.
+        """Wraps the block that writes. Afterwards prints the undo command, and the progress if the block failed.
 
-        Only a reply tells the revision of a page, so Ctrl-C waits until the block calls the given function.
+        Ctrl-C is postponed until the block calls the yielded function, because the undo command needs the revision from
+        each page's reply.
         """
         try:
             with nullcontext(lambda: None) if self.dry_run else postponing_interrupt() as check:
@@ -133,7 +134,7 @@ class Report:
             advice = "the rest needs more room in the quota" if full else "run it again to finish"
             self.tell(f"stopped ({self.summary() or 'no key is confirmed'}): {advice}")
             if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
-                # Their exit code would say that nothing was changed.
+                # The exit code of these errors would wrongly say that nothing was changed.
                 raise errors.OutcomeUnknown(str(error)) from error
             raise
         finally:

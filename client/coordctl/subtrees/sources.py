@@ -63,25 +63,25 @@ class Source(Protocol):
 
     selection: Selection
     count: int
-    """About how many keys it has, once reading has begun."""
+    """The approximate number of keys. It is set once reading has begun."""
 
     def items(self) -> Iterator[Item]:
-        """Yields the items in their order. Raises CoordinatorError."""
+        """Yields the items sorted by `Item.place`. Raises CoordinatorError."""
         ...
 
     def placed(self, selection: Selection) -> Selection:
-        """Returns the keys that a user means by a name beside this source."""
+        """Resolves a key or prefix that the user typed. Only a Consul export changes it; see `FileKeys.placed`."""
         ...
 
 
 class Cluster:
-    """A client that stays with one cluster. Methods raise CoordinatorError."""
+    """A client that fails if its replies come from different clusters. Methods raise CoordinatorError."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._id = 0
         self.revision = 0
-        """The newest one that a reply has shown."""
+        """The newest revision that any reply has reported."""
 
     def ask(self, method: Method[Request, Reply], request: Request) -> Reply:
         writes = isinstance(request, pb.WriteSubtreeRequest) and not request.dry_run
@@ -105,7 +105,7 @@ class Cluster:
         return self._id, page.header.revision, page.count
 
     def read(self, keys: Sequence[bytes], revision: int) -> Iterator[Item]:
-        """Yields those of some ascending keys that existed at a revision, and the folders that they need to return."""
+        """Yields the given sorted keys that existed at a revision, and the folders that are needed to restore them."""
         last = b"", False
         for first in range(0, len(keys), KEYS_AT_ONCE):
             request = pb.ReadSubtreeRequest(
@@ -113,7 +113,7 @@ class Cluster:
             )
             for page in self.pages(request):
                 for item in _items_of(page):
-                    if item.place > last:  # Each page has all folders of its keys.
+                    if item.place > last:  # Skip folders that an earlier page also had.
                         last = item.place
                         yield item
 
@@ -132,7 +132,7 @@ class Cluster:
             request.start = page.next
 
     def pages(self, request: pb.ReadSubtreeRequest) -> Iterator[pb.ReadSubtreeResponse]:
-        """Yields the pages for a request, which may be changed between them."""
+        """Yields the pages for a request. The caller may modify the request between pages."""
         while True:
             page = self.ask(READ, request)
             yield page
@@ -161,7 +161,10 @@ class ClusterKeys:
     def __init__(
         self, cluster: Cluster, selection: Selection, revision: int = 0, *, moving: bool = False
     ) -> None:
-        """`revision` 0: that of the first page. `moving`: read each page as it is then, which needs no history."""
+        """If `revision` is 0, the revision of the first page is used for all pages.
+
+        With `moving`, each page is instead read at the newest revision, which needs no history.
+        """
         self.cluster = cluster
         self.selection = selection
         self.revision = revision
@@ -181,17 +184,20 @@ class ClusterKeys:
 
 
 class FileKeys:
-    """Keys of an export or a backup. It is checked to its end, and sorted in a temporary file, before any is used."""
+    """The keys of an export or a backup. The whole file is validated and sorted on disk before any key is used."""
 
     def __init__(self, name: str, selection: Selection, consul_prefix: Callable[[], bytes]) -> None:
-        """`name`: - for standard input. `consul_prefix`: as for ExportReader. Raises CoordinatorError."""
+        """Reads the file `name`, or standard input for "-". Raises CoordinatorError.
+
+        `consul_prefix` returns the cluster's prefix for Consul's keys. It is only called for a Consul export.
+        """
         self.selection = selection
         self._ask_consul_prefix = consul_prefix
         self._consul_prefix = b""
         self.coverage = Coverage(stated=b"")
         self.is_backup = False
         self.complete = True
-        """Whether the file shows that nothing is missing, which CSV does not."""
+        """Whether the file's format proves that it was not truncated. This is False for CSV."""
         # Without a name, the database is a file that only this user can read, and that no crash leaves behind.
         self._spool = sqlite3.connect("")
         try:
@@ -240,7 +246,7 @@ class FileKeys:
     def put(self, item: Item, verb: str = "REPLACE") -> None:
         details = encode_details(item.details)
         if self.is_backup:
-            decode_details(details)  # Checks the bounds of its numbers, before any key is used.
+            decode_details(details)  # Refuse numbers out of range before any key is used.
         row = item.key, item.is_folder, item.value, details, item.session
         self._spool.execute(f"{verb} INTO items VALUES (?, ?, ?, ?, ?)", row)
 
@@ -248,11 +254,11 @@ class FileKeys:
         self._spool.execute("DELETE FROM items WHERE key = ? AND NOT folder", (key,))
 
     def placed(self, selection: Selection) -> Selection:
-        """Returns what a user means: beside a file of Consul, a name without a leading slash is one of Consul's."""
+        """Resolves a name that the user typed. For a Consul export, names without a leading slash are Consul keys."""
         return Selection(in_consul(selection.key, self._consul_prefix), selection.prefix)
 
     def reach(self, *, renamed: bool) -> bytes:
-        """Returns the part of the selection for which the file shows which keys belong there."""
+        """Returns the prefix within the selection that the file covers, which limits what `--delete` may remove."""
         bounds = self._spool.execute("SELECT min(key), max(key) FROM items").fetchone()
         prefix, selected = self.selection.key, common_start(*bounds)
         return self.coverage.reach(prefix, selected, renamed=renamed) or prefix
@@ -284,7 +290,7 @@ class FileKeys:
 
 
 class _Rejoined(io.RawIOBase):
-    """A file, of which the first bytes were read already."""
+    """A stream of the bytes that were already read from a file, followed by the rest of the file."""
 
     def __init__(self, start: bytes, rest: BinaryIO) -> None:
         self._start = start

@@ -36,7 +36,7 @@ _WRITES, _DELETES = range(2)
 
 
 def lasting(source: Source, target: bytes, report: Report | None = None) -> Iterator[Item]:
-    """Yields the items of a source under another prefix, and counts those of kinds that are not copied."""
+    """Yields a source's items under the prefix `target`. Items of kinds that are not copied are only counted."""
     done = 0
     for item in source.items():
         done += not item.is_folder
@@ -71,7 +71,11 @@ class Transfer:
     skip_existing: bool = False
 
     def copy(self, *, delete: bool = False, whole_prefix: bool = False) -> None:
-        """`delete`: also delete the keys that the source lacks; with `whole_prefix`, beyond what it covers."""
+        """Copies the source to the target.
+
+        With `delete`, it also deletes the target's keys that the source lacks. `whole_prefix` extends that deletion
+        beyond the range that the source covers.
+        """
         source, report = self.source, self.report
         scope = self._covered() if delete and not whole_prefix else self.target
         present = ClusterKeys(self.cluster, scope, moving=True)
@@ -104,7 +108,7 @@ class Transfer:
         report.finish()
 
     def move(self) -> None:
-        """Moves the keys that are unchanged since it began, and names the others; or none, if one can't be moved."""
+        """Moves the keys, except any that change meanwhile, which are reported. Moves nothing if a key is refused."""
         source, report = self.source, self.report
         assert isinstance(source, ClusterKeys)
         remover, refused = Mover(source.cluster, revisions=report.revisions), set[mover.Outcome]()
@@ -136,13 +140,16 @@ class Transfer:
         report.finish()
 
     def _check(self, plan: Plan) -> set[mover.Outcome]:
-        """Checks a plan. If the cluster advises the right to its first key, the error names the folder of all."""
+        """Checks a plan.
+
+        If a permission error suggests a grant for the first key, the suggestion is widened to the folder of all keys.
+        """
         try:
             return plan.check()
         except errors.PermissionDenied as error:
             first, last = plan.bounds()
             folder = first[: first.rfind(b"/") + 1]
-            # A file may have unrelated folders, whose parent would be too wide.
+            # Don't widen further for a file: it may have unrelated folders, whose common parent would grant too much.
             while isinstance(self.source, ClusterKeys) and not last.startswith(folder):
                 folder = folder[: folder.rfind(b"/", 0, -1) + 1]
             if first != last and last.startswith(folder):
@@ -168,7 +175,7 @@ class Transfer:
         return None if self.skip_existing and result.outcome == mover.EXISTS else result
 
     def _is_held(self, item: Item) -> bool:
-        """Returns whether an item is an earlier state of one of Consul's locks, which now has its holder's value."""
+        """Returns whether restoring an item would overwrite the value of a Consul lock that is currently held."""
         if not (
             item.details.lock_index and self.overwrite and self.target == self.source.selection
         ):
@@ -177,7 +184,7 @@ class Transfer:
         return any(not row_of(each).replaced and each.value != item.value for each in present)
 
     def _covered(self) -> Selection:
-        """Returns the part of the target for which the source shows which keys belong there."""
+        """Returns the part of the target that the source covers, which limits what `--delete` may remove."""
         source, target, prefix = self.source, self.target, self.source.selection.key
         if not isinstance(source, FileKeys) or not target.prefix:
             return target
@@ -191,7 +198,10 @@ class Transfer:
         return scope
 
     def _refuse_deleting_everything(self, extra: Item) -> None:
-        """An unset variable of the shell makes '' or / of a destination, which then is placed like any other."""
+        """Refuses `--delete` if the keys are copied from another prefix to the root of the store or of Consul's keys.
+
+        An unset shell variable easily turns a destination into '' or /.
+        """
         source, target = self.source, self.target
         roots = [source.placed(Selection(each)).key for each in EVERYTHING]
         if target.key in (*roots, *EVERYTHING) and target.key != source.selection.key:
@@ -213,7 +223,7 @@ class Transfer:
                     yield item
 
     def _movable(self, source: ClusterKeys, refuse: Callable[[bytes, str], None]) -> Iterator[Item]:
-        """Yields items under their new names, and names those that stay."""
+        """Yields items under their new names, and reports the items that can't be moved."""
         done = 0
         for item in source.items():
             done += not item.is_folder
@@ -228,7 +238,7 @@ class Transfer:
                 yield item.renamed(source.selection.key, self.target.key)
 
     def _remove(self, remover: Mover, copies: Iterable[Item]) -> set[mover.Outcome]:
-        """Deletes the originals of copies in another cluster. Names those that stay, and returns their outcomes."""
+        """Deletes the originals of keys copied to another cluster. Reports failures, and returns their outcomes."""
         deletes = (
             Change(Item(self._origin_of(item.key), b""), delete=True, expected=item.revision)
             for item in copies

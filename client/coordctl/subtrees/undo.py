@@ -33,16 +33,16 @@ HINTED_REVISIONS_MAX = 20
     type=arguments.key,
     default=b"",
     shell_complete=completion.keys,
-    help="Undo only the changes of keys that start with this.",
+    help="Undo only the changes of keys that start with this prefix.",
 )
 @click.option("--dry-run", is_flag=True, help="Change nothing, and print what would change.")
 @shared_options
 def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
-    """Puts back the keys that a revision has changed or deleted, and deletes those that it has created.
+    """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
-    They get their ACLs, flags and sessions back; locks, and keys of sessions that have ended, don't return. Keys that
-    were changed again since stay as they are and are named, and the exit code is 1. Nothing is deleted if a key can't
-    be put back. If it is interrupted, run it again.
+    Restored keys get their ACLs, flags and sessions back. Locks, and keys whose session has ended, are not restored.
+    Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is deleted if a key
+    can't be restored. If the command is interrupted, run it again.
     """
     if 0 in revisions:
         raise click.UsageError("there is no revision 0")
@@ -50,7 +50,7 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     with options().connect() as client, spooling() as spool:
         cluster = Cluster(client)
         plan = Plan(spool, Mover(cluster, revisions=report.revisions), report, _judged)
-        # All is read before the first write, as writes can make the cluster compact its history.
+        # Everything is read before the first write, as writes can make the cluster compact its history.
         reversal = _Reversal(cluster, prefix, report, spool, plan)
         ascending = sorted(set(revisions))
         empty = [revision for revision in ascending if not reversal.read(revision)]
@@ -65,14 +65,14 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
 
 
 def _judged(result: Result) -> Result:
-    """Returns a result as a refusal unless the key is exactly as it was."""
+    """Turns a result into a refusal unless the key was restored exactly."""
     if result.outcome == mover.STALE:
         return Result(result.change, mover.REFUSED, CHANGED_AGAIN)
     return Result(result.change, mover.REFUSED, result.note) if result.note else result
 
 
 class _Key(msgspec.Struct):
-    """What the undone revisions, from `first` to `last`, have done to a key."""
+    """The combined effect on one key of the revisions that are undone, from `first` to `last`."""
 
     key: bytes
     first: int
@@ -83,10 +83,10 @@ class _Key(msgspec.Struct):
     deleted: bool = False
     exists: bool = False
     newest: int = 0
-    """The revision of its last change by anybody."""
+    """The revision of the key's latest change, whether or not that revision is undone."""
     changed_by_others: bool = False
     kind: Kind = Kind.DATA
-    """As `last` has left it; so is `session`."""
+    """The key's kind after revision `last`. `session` refers to the same revision."""
     session: int = 0
 
 
@@ -97,8 +97,8 @@ _decode_item = msgspec.msgpack.Decoder(Item).decode
 class _Reversal:
     """Finds the state of each key before the first of several revisions. Methods raise CoordinatorError.
 
-    History does not record moves. So if one key was deleted with a value, and another one got it, the first returns
-    before the other loses the value. That decides only the order of the writes.
+    History does not record moves. So if key A was deleted and key B got the same value, A is restored before B loses
+    that value. Equal values affect only the order of the writes.
     """
 
     def __init__(
@@ -196,7 +196,7 @@ class _Reversal:
             self._sql("REPLACE INTO keys VALUES (?, ?)", (key.key, msgspec.msgpack.encode(key)))
 
     def name_later_revisions(self, undone: tuple[int, ...]) -> None:
-        """Says for the first keys that were changed again which revisions did that."""
+        """Prints the later revisions that changed a key again, for the first few such keys."""
         names = [*islice(chain(self._conflicts, self._plan.stale_keys()), HINTED_KEYS_MAX)]
         for key in filter(None, map(self._get, names)):
             changes = self._cluster.history(key.key, HINTED_REVISIONS_MAX)
@@ -211,7 +211,7 @@ class _Reversal:
         return _decode_key(row[0]) if row else None
 
     def _may_be_moved(self, key: _Key, revision: int = 0) -> bool:
-        """Returns whether a key got a value with which another one was deleted, in a revision or in any."""
+        """Returns whether a key got the value of another key that was deleted in `revision` (0 means any)."""
         row = self._sql(
             "SELECT 1 FROM written CROSS JOIN deleted USING (digest) "
             "WHERE written.key = ? AND deleted.key != written.key AND revision BETWEEN ? AND ? LIMIT 1",
@@ -222,7 +222,8 @@ class _Reversal:
     def fill_plan(self) -> None:
         """Plans one change for each key, and reports the keys that are left out."""
         (count,) = self._sql("SELECT count(*) FROM keys").fetchone()
-        # The cluster reads the hashes in ACLs at one revision for each page.
+        # Znodes need a stage for each revision, because the cluster looks up all ACL password hashes of a page at a
+        # single revision.
         at_once = count < mover.PAGE_ITEMS and not self._has_znodes
         plan, folders, done = self._plan, list[tuple[int, Item]](), 0
         for revision, encoded in self._sql(
@@ -251,13 +252,13 @@ class _Reversal:
             key = _decode_key(encoded)
             self._report.advance(done := done + key.created, count, "planned ")
             if key.created and self._can_undo(key):
-                # Each page of a move is taken back in one revision, so the store needs no room for it.
+                # Each page of a move is undone in one revision, so the store needs no additional space.
                 early = last_stage <= self._last and self._may_be_moved(key, key.last)
                 stage = min(key.last, last_stage) if early else last_stage
                 plan.add(Change(Item(key.key, b""), True, key.last), stage)
 
     def _returns(self, key: _Key, item: Item) -> bool:
-        """Returns whether the kind of a key lets it come back. Otherwise, names it."""
+        """Returns whether a key's kind and session allow restoring it. If not, reports the key."""
         if not key.deleted or (row_of(item).returns and not key.session_ended):
             return True
         why = "its session has ended" if key.session_ended else f"it is {kind_of(item).value}"
@@ -266,7 +267,7 @@ class _Reversal:
         return False
 
     def _can_undo(self, key: _Key) -> bool:
-        """Returns whether a key is to be written or deleted. Otherwise, reports it."""
+        """Returns whether a key is to be written or deleted. If not, reports the key."""
         untouched = key.newest <= key.last
         fail = self._report.fail if key.created else self._refuse
         if key.changed_by_others or not (untouched or key.exists or key.created):

@@ -141,4 +141,4 @@ def test_an_option_of_the_command_itself_wins(coordctl: Coordctl) -> None:
     """`audit --user` selects entries; before the name of the command, --user logs in."""
     flags = [flag for parameter in root.commands["audit"].params for flag in parameter.opts]
     assert flags.count("--user") == 1
-    assert "about it" in coordctl.run("audit", "--help").stdout
+    assert "this user caused" in coordctl.run("audit", "--help").stdout
