@@ -64,9 +64,13 @@ def _profile_option(command: Any) -> Any:
 
 
 def _label_option(command: Any) -> Any:
-    return click.option("--label", type=arguments.text, default=DEFAULT_LABEL, show_default=True)(
-        command
-    )
+    return click.option(
+        "--label",
+        type=arguments.text,
+        default=DEFAULT_LABEL,
+        show_default=True,
+        help="The label of the documents, which corresponds to a Git branch in Spring Cloud Config.",
+    )(command)
 
 
 @click.group(short_help="Shows and changes the configuration of programs.")

@@ -79,7 +79,7 @@ def _folder_options(command: Any) -> Any:
             type=arguments.text,
             default=DEFAULT_LABEL,
             show_default=True,
-            help="The label of the documents.",
+            help="The label of the documents, which corresponds to a Git branch in Spring Cloud Config.",
         ),
     ):
         command = option(command)
