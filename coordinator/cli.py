@@ -24,7 +24,7 @@ from coordinator_common.printing import visible
 from coordinator_common.quick_imports import quick_imports
 from coordinator_common.standard_streams import drop_output, open_missing
 
-# grpc reads this when it is imported. Its own log messages would only repeat our errors.
+# grpcio reads this variable when it is imported. Its own log messages would only repeat our errors.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 EXIT_FAILED = 1

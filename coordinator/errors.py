@@ -41,7 +41,10 @@ class NotYet(ConfigError):
 
 
 def listen_error(message: str, cause: Exception) -> ConfigError:
-    """Returns the error for an address that can't be bound. A machine that boots may get its address later."""
+    """Returns the error for an address that can't be bound.
+
+    The error is NotYet if the address is missing or does not resolve, as a booting machine may get its address later.
+    """
     missing = isinstance(cause, OSError) and cause.errno == errno.EADDRNOTAVAIL
     return (NotYet if missing or isinstance(cause, socket.gaierror) else ConfigError)(message)
 
@@ -53,8 +56,8 @@ class FatalError(CoordinatorError):
 class DamageError(FatalError):
     """Data on disk is damaged; the message names the file.
 
-    `file` and `offset`, in bytes, give the place, if known. The advice for the operator depends on what other copies
-    exist, and is added by the command that prints the error (`tools/recovery/advice.py`).
+    `file` and `offset`, in bytes, locate the damage, if they are known. The advice for the operator depends on what
+    other copies exist, and is added by the command that prints the error (`tools/recovery/advice.py`).
     """
 
     def __init__(self, message: str, file: str = "", offset: int | None = None) -> None:

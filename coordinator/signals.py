@@ -72,10 +72,10 @@ async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:
 
 @contextlib.contextmanager
 def shielding_children() -> Iterator[None]:
-    """Processes that this thread starts in the block never get the signals that are meant for the node.
+    """Blocks SIGHUP, SIGINT, SIGPIPE, SIGUSR1 and SIGUSR2 for the processes that this thread starts in the block.
 
-    A terminal and `systemctl kill` signal all processes of a node. A child inherits the signal mask, so it is safe
-    from its first instruction on.
+    A terminal and `systemctl kill` signal all processes of a node, although the signal is meant for the node itself. A
+    child inherits the signal mask, so it is safe from its first instruction on.
     """
     blocked = signal.SIGHUP, signal.SIGINT, signal.SIGPIPE, *_UNUSED
     before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)

@@ -64,7 +64,7 @@ FITTER_FACTOR = 5
 """A leader with a slow disk or too little CPU time resigns only if a majority is better off by this factor.
 
 That means that the majority's disks are this many times faster, or that the leader waits this many times longer for a
-CPU than they do.
+CPU than the majority does.
 """
 RESIGN_ELECTIONS = 2
 """A leader with a slow disk resigns only after a majority's disks have been faster for this many election timeouts."""
@@ -74,14 +74,15 @@ RESIGN_ELECTIONS = 2
 STALE_ELECTIONS = 3
 """A member is stale if this many election timeouts have passed since it last had applied all committed entries."""
 BEHIND_ELECTIONS = 1
-"""A stale member is also behind once it has known for this many election timeouts that it lacks committed entries.
+"""A stale member counts as "behind" once it has known for this many election timeouts that it lacks entries.
 
-The delay is needed because every member lacks some entries for a moment after its connections were interrupted.
+Only committed entries count. The delay is needed because every member lacks some of them for a moment after its
+connections were interrupted.
 """
 STALE_WAIT_S = 7.0
 """The stale wait: how long a stale member that is not behind holds requests instead of failing them.
 
-It does so only for clients that an error would harm, as Consul does with its `rpc_hold_timeout`.
+The member holds requests only for clients that an error would harm, as Consul does with its `rpc_hold_timeout`.
 """
 PROMISE_SHARE = 2 / 3
 """A stale member holds a request for at most this share of the client's TTL or lock delay.

@@ -25,7 +25,7 @@ class AuditSearch:
         self._log = log
 
     async def __call__(self, call: Call, request: pb.AuditRequest) -> pb.AuditResponse:
-        """Returns the next entries that match."""
+        """Returns the next page of the audit entries that match the request's filters."""
         self._node.require_root()
         query = Query(request.user, request.prefix, request.since_ms)
         response = pb.AuditResponse(

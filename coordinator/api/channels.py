@@ -35,7 +35,7 @@ def encoded(delivery: Delivery) -> bytes:
 
 
 class ChannelService:
-    """Publishing and subscribing."""
+    """Serves the methods for publishing, subscribing and listing channels."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

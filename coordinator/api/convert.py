@@ -105,7 +105,7 @@ class Converter:
         return DeleteRange(self.selector("selector", request.selector), request.prev_kv)
 
     def request_id(self, message: Message, request: common_pb2.RequestId) -> RequestId | None:
-        """Returns the id of a numbered write; None if the write is not numbered."""
+        """Returns the request id with which retries of a write are deduplicated, or None if the write has no id."""
         if not message.HasField("request"):  # type: ignore[attr-defined]  # every write has the field
             return None
         session, sequence, below = request.session, request.sequence, request.acknowledged_below
@@ -211,7 +211,7 @@ def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
 
 
 def _size_of(request: kv_pb2.TxnRequest) -> tuple[int, int]:
-    """Returns how many levels a transaction has, including itself, and how many compares and operations."""
+    """Returns a transaction's nesting depth (1 if nothing is nested), and its number of compares and operations."""
     ops = request.success[:] + request.failure[:]
     depth, count = 1, len(request.compares) + len(ops)
     for op in ops:

@@ -38,8 +38,8 @@ class EncodedKeyCache:
     of the run's first `KeyValue`; these objects are immutable. The entry holds a reference to the objects, so that no
     other object gets the same `id`.
 
-    The cache has two halves: each entry that is used goes to the new half, and when that is full, the old half is
-    dropped.
+    The cache has two halves: each entry that is used goes to the new half, and when the new half is full, the old half
+    is dropped.
     """
 
     def __init__(self, size_bytes_max: int) -> None:

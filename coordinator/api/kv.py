@@ -72,7 +72,7 @@ class _Read(msgspec.Struct, Generic[QueryT], gc=False):
 
 
 class KVService:
-    """Reads and writes of keys."""
+    """Serves reads and writes of keys."""
 
     def __init__(self, node: Node, encoded_keys: EncodedKeyCache | None = None) -> None:
         """`encoded_keys` is a cache that several services share; if it is None, this service creates its own."""

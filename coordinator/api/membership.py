@@ -115,14 +115,14 @@ class MembershipMethods:
     async def finalize(
         self, call: Call, request: pb.FinalizeUpgradeRequest
     ) -> pb.FinalizeUpgradeResponse:
-        """Switches to the newest format."""
+        """Switches the cluster to the newest data format."""
         await self._node.finalize_upgrade(self._deadline(call))
         return pb.FinalizeUpgradeResponse(header=self._header(), format=self._node.state.version)
 
     async def join(self, call: Call, request: pb.JoinRequest) -> pb.JoinResponse:
         """Returns to a new member its id, the cluster's key and the members."""
         _check_name(request.name)
-        # The member may have been added just now, through another member.
+        # Catch up first, because the member may have been added just now, through another member.
         await self._node.read(local=False, min_revision=0, deadline=self._deadline(call))
         members = self._node.members()
         found = next((m for m in members if m.peer.name == request.name), None)

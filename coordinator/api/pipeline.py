@@ -57,9 +57,9 @@ CALLS = {
 """The methods that can be called, by the name of the field that holds the request and its reply."""
 
 _READS = ("range", "txn", "session_get")
-"""The kinds of calls that read. An error after their wait is final, and never becomes a `StaleRefusal`.
+"""The kinds of calls whose errors never become a retryable `StaleRefusal` once the call has begun.
 
-Either the client asked for a local read, or a majority has confirmed that the state is current.
+Such an error is final: either the client asked for a local read, or a majority has confirmed that the state is current.
 """
 _RESULTS = pipeline_pb2.PipelineResponse.DESCRIPTOR.fields_by_name["results"].number
 _RESULT = {f.name: f.number for f in pipeline_pb2.PipelineResult.DESCRIPTOR.fields}
@@ -73,7 +73,7 @@ class PipelineService:
     """Serves pipelines, by passing each call to the method of another service."""
 
     def __init__(self, services: Sequence[Service], node: Node) -> None:
-        """`services` must contain the methods of `CALLS`; others are ignored."""
+        """`services` must contain the methods of `CALLS`; other methods are ignored."""
         methods = {
             f"{service.name}/{method.name}": method.call
             for service in services

@@ -32,7 +32,7 @@ BROKEN_AFTER_S = 0.05
 """How long to wait after a stream has ended, to learn whether a broken connection was the cause."""
 
 SWEEP_IDS = 100
-"""Each keep-alive request checks for ended sessions: as many as it renews, plus this number."""
+"""After a keep-alive request for n sessions, the stream checks n + `SWEEP_IDS` sessions to see if they have ended."""
 
 Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
 """Records which sessions a connection is keeping alive; see `Subscribers.renewing`."""
@@ -56,7 +56,10 @@ class _Renewed:
         self._unswept: list[int] = []
         """The sessions that `sweep` has yet to check in its current pass."""
         self._spared_until: dict[int, float] = {}
-        """When the TTL ends for each session that the leader renewed before this member had applied its opening."""
+        """Maps sessions that the leader has renewed, but that this member does not know yet, to the end of their TTL.
+
+        Until that time, `sweep` does not treat them as ended.
+        """
         self.attachments: dict[int, int] = {}
         """Maps each session to its attachment: the number by which the leader knows this stream for that session."""
         self._ids: tuple[int, ...] = ()
@@ -69,7 +72,7 @@ class _Renewed:
         return self._numbers if ids == self._ids else [self.attachments.get(i, 0) for i in ids]
 
     def repeats(self, ids: tuple[int, ...]) -> bool:
-        """Returns whether these are the sessions of the last request."""
+        """Returns whether `ids` repeats the last request, and all its sessions were alive then."""
         return ids == self._ids
 
     def results(self, ids: tuple[int, ...], renewals: Sequence[Renewal]) -> bytes:
@@ -257,7 +260,7 @@ class SessionService:
     async def _begin_get(
         self, call: Call, request: session_pb2.SessionGetRequest
     ) -> session_pb2.SessionGetRequest:
-        """Returns a session and its keys."""
+        """Waits until the state may be read. `_finish_get` then returns the session and its keys."""
         deadline = self._deadline(call)
         await self._node.read(local=request.local, min_revision=0, deadline=deadline)
         return request

@@ -20,7 +20,7 @@ CHANGES_MAX = 500
 
 
 def prefix_of(key: bytes, start: int, depth: int) -> bytes:
-    """Returns a key up to its `depth`th slash after the byte at `start`; the whole key if it has fewer."""
+    """Returns a key up to its `depth`th slash after the byte at `start`, or the whole key if it has fewer slashes."""
     parts = key[start + 1 :].split(b"/", depth)
     return key if len(parts) <= depth else key[: len(key) - len(parts[-1])]
 

@@ -251,8 +251,8 @@ class _StreamHandler:
         """
         node = self._node
         if 0 < create.start_revision < node.state.compacted_revision and not create.seen_revision:
-            # Skip the check, because clients of earlier releases give up a view if the cluster differs. If they learn
-            # instead that the history is compacted, as here in a restored cluster, they start the view again.
+            # Skip the check, so that the client learns that the history is compacted, as it is in a restored cluster.
+            # Clients of earlier releases then reload their cached view, whereas a cluster mismatch makes them give up.
             return
         self._check_cluster(create.cluster_id)
         seen = create.seen_revision if create.cluster_id else 0
@@ -359,7 +359,7 @@ class _StreamHandler:
     # --- events -------------------------------------------------------------------------------------
 
     async def write(self) -> None:
-        """Sends the events of the watches: together, or one watch after the other."""
+        """Sends the events of the watches: in grouped messages if the client accepts them, or else watch by watch."""
         while True:
             if self._stale_due:
                 await self._cancel_for_staleness()

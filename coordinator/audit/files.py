@@ -1,7 +1,7 @@
 """The files of the audit log: the current file, and rotated files with the suffixes `.1` (the newest) and up.
 
-All methods may block, so the node calls them on a thread of their own. Each write opens the file again, so it does no
-harm if an operator moves or deletes it.
+All methods may block, so the node calls them on a dedicated thread. Each write opens the file again, so it does no harm
+if an operator moves or deletes it.
 """
 
 from __future__ import annotations
@@ -260,7 +260,7 @@ def _mark(file: BinaryIO) -> int:
 def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[BinaryIO, int]]:
     """Yields the files with content before a position, the newest first, each with the size of that content.
 
-    If the file of the position was deleted, so were all older ones.
+    Yields nothing if the position's file was deleted, because all older files were deleted before it.
     """
     found = _POSITION.fullmatch(position)
     reached = not position
@@ -273,7 +273,7 @@ def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[Binar
 
 
 def _from(files: Sequence[BinaryIO], position: str) -> Sequence[BinaryIO]:
-    """Returns the files from a position on. If the file of the position was deleted, all others are newer."""
+    """Returns the files from a position on. If the position's file was deleted, returns all files, which are newer."""
     found = _POSITION.fullmatch(position)
     if found is not None:
         for index, file in enumerate(files):

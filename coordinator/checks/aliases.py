@@ -1,4 +1,4 @@
-"""Checks that mirror the health of another instance, or of a node of Consul."""
+"""Checks that mirror the health of another instance, or of a Consul node."""
 
 from __future__ import annotations
 

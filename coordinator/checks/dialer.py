@@ -61,7 +61,7 @@ class Dialer:
             await asyncio.gather(*losers, return_exceptions=True)
 
     def commit(self) -> None:
-        """Cancels all attempts but the calling one, which has connected, so that only one address gets its request."""
+        """Cancels all other attempts. An attempt calls this once connected, so only one address gets the request."""
         self._committed = asyncio.current_task()
         for task in self._attempts:
             if task is not self._committed:

@@ -89,7 +89,7 @@ async def _ask(
             for number in EXHAUSTED:
                 if f"socket: {os.strerror(number)}" in (error.details() or ""):
                     raise OSError(number, os.strerror(number)) from error
-            # The text before the address only says what gRPC tried.
+            # Drop the text before the address, which only says what gRPC tried.
             raise ConnectionError((error.details() or "").rpartition(f"{address}: ")[2]) from error
         return NO_HEALTH_STATUS.get(error.code().name, f"{error.code().name}: {error.details()}")
     finally:

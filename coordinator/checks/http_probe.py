@@ -30,7 +30,7 @@ DRAINED_CHUNKS_MAX = 4096
 DRAIN_S_MAX = 1.0
 
 _BROKEN_BODY = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, RuntimeError)
-"""aiohttp raises RuntimeError if it has closed the connection because of a malformed chunk."""
+"""The errors of a broken body. aiohttp raises RuntimeError if it has closed the connection after a malformed chunk."""
 _CREDENTIALS = {"authorization", "cookie", "cookie2", "proxy-authorization", "www-authenticate"}
 _ABOUT_BODY = {"content-encoding", "content-language", "content-location", "content-type"}
 _dialer: ContextVar[Dialer] = ContextVar("dialer")
@@ -52,7 +52,7 @@ def explain(error: aiohttp.ClientError | ValueError) -> str:
         case aiohttp.ClientOSError():
             raise error
         case aiohttp.ClientResponseError():
-            # Further lines quote the response.
+            # Keep only the first line, because the further lines quote the response.
             reason = (error.message.splitlines() or [""])[0].rstrip(":")
             return f"no answer in HTTP: {reason}"
     return f"no answer in HTTP: {error or type(error).__name__}"

@@ -35,10 +35,10 @@ class LostHosts:
         """The services whose unmarked instances were checked again since the last loss of a host."""
 
     def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
-        """Takes note of a change in the catalog; returns service and id of the instances to check again.
+        """Records a change in the catalog, and returns the service and id of each instance to check again.
 
-        Hosts are lost one after another. When a node marks an instance, the instances that were lost earlier need the
-        mark, too.
+        Hosts are lost one after another. When a member marks an instance as guarded, the instances that were lost
+        earlier need the mark, too.
         """
         if changed.service == NODES:
             self._note_host(changed, now_s)

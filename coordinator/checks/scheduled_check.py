@@ -97,7 +97,7 @@ class ScheduledCheck:
 
     @property
     def periodic(self) -> bool:
-        """Whether this node runs the check at intervals. It does not if the service itself reports the result."""
+        """Whether this node runs the check at intervals. It is False if the service itself reports the result."""
         return self.check is None or self.check.interval_s > 0
 
     @property
@@ -182,7 +182,7 @@ def result_to_write(
     definition = instance.check_definitions[scheduled.name]
     state = InstanceState(status, note, guarded)
     if known is not None and scheduled.check is None and definition.get("kind") == TTL:
-        # The definition is invalid, but what the service itself reports still counts.
+        # The definition is invalid, but keep the result that the service itself has reported.
         return None
     if known is None or not is_current(definition, instance, known):
         return state

@@ -55,8 +55,8 @@ class Schedule(Generic[T]):
 class ConcurrencyLimit(Generic[T]):
     """Limits how many items run at the same time. The others wait, in order of arrival.
 
-    Items whose last run failed may use no more than half of the limit. So targets that don't answer, each of which runs
-    until its timeout, do not hold up all others.
+    Items whose last run failed only start when no other item waits, and may use no more than half of the limit. So
+    targets that don't answer, each of which runs until its timeout, do not hold up all others.
     """
 
     def __init__(self, limit: int) -> None:
@@ -91,5 +91,5 @@ class ConcurrencyLimit(Generic[T]):
         return item
 
     def done(self, item: T) -> None:
-        """Takes note that an item has ended."""
+        """Records that an item has finished running."""
         self._running_failed -= self._running.pop(item)

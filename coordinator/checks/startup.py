@@ -1,4 +1,7 @@
-"""Probes a new instance every second, so that it gets calls as soon as it is ready. Nodes and agents both do that."""
+"""Probes a new instance every second, so that it gets calls as soon as it is ready.
+
+Both nodes and agents use this module.
+"""
 
 from __future__ import annotations
 

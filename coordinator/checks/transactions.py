@@ -1,8 +1,8 @@
 """The transactions that write the results of health checks, and remove instances whose checks failed for too long.
 
-Each transaction has two conditions. The key that assigns the check's slot (its group of checks) to this node must be
-unchanged, so a node that has lost the slot writes nothing. And the instance's definition must be unchanged, so nothing
-is written about an instance that was deleted or replaced.
+All these transactions share two conditions. The key that assigns the check's slot (its group of checks) to this node
+must be unchanged, so a node that has lost the slot writes nothing. And the instance's definition must be unchanged, so
+nothing is written about an instance that was deleted or replaced.
 """
 
 from __future__ import annotations

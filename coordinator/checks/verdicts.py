@@ -47,7 +47,7 @@ class ResultCounter:
 
     @classmethod
     def of(cls, check: Check | None, known: InstanceState | None, initial: str | None) -> Self:
-        """Returns a counter that continues from the result `known`. An invalid check is given as None."""
+        """Returns a counter that continues from the result `known`. `check` is None if the check is invalid."""
         status = known.status if known is not None and known.status in RESULTS else None
         if check is None:
             return cls(1, 1, status)
@@ -77,7 +77,7 @@ class ResultCounter:
 
 
 def outcome_of(failure: str | None) -> InstanceState:
-    """Converts what a probe has returned to the outcome of its run."""
+    """Converts a probe's failure message, or None for success, to a status with a note."""
     if failure is None:
         return InstanceState("passing")
     status = "warning" if isinstance(failure, Warned) else "critical"

@@ -70,7 +70,7 @@ class LargeRange:
 
 @dataclass(frozen=True)
 class SkippedKey:
-    """A registry's key that has no effect on the catalog. `ExamineResponse` in cluster.proto describes the fields."""
+    """A registry key that has no effect on the catalog. `ExamineResponse` in cluster.proto describes the fields."""
 
     key: str
     reason: str
@@ -111,7 +111,7 @@ class DiskLatency(Histogram):
         self.probed(duration_s)
 
     def probed(self, duration_s: float) -> None:
-        """Records a duration that counts for `slow`, but not for the metrics."""
+        """Records a duration that affects the property `slow`, but is not added to the histogram."""
         self.last_s = duration_s
         self._slow_in_a_row = self._slow_in_a_row + 1 if duration_s > DISK_SLOW_S else 0
 
@@ -147,7 +147,10 @@ class Measures:
         )
         """Proposals that were refused, lost or not answered in time, by the reason of the error."""
         self.entry_sizes = (0, 0, 0)
-        """The sizes in bytes of the last, smallest and largest entry proposed as leader, or zeros before the first."""
+        """The sizes in bytes of the last, the smallest and the largest entry that this member proposed as leader.
+
+        All three are 0 until it has proposed an entry.
+        """
         self.read = Histogram(SHORT_S)
         """How long linearizable reads wait until this member may answer them."""
         self.reads_failed = _counters("NO_LEADER")

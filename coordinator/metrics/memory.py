@@ -11,7 +11,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 UNLIMITED_BYTES_MIN = 1 << 62
-"""Version 1 shows a missing limit as a number just below 2**63, which depends on the size of a page."""
+"""Limits from this value on mean "unlimited".
+
+Version 1 of cgroups shows a missing limit as a number just below 2**63, which depends on the page size.
+"""
 
 
 class _Group(NamedTuple):

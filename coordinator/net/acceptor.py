@@ -21,8 +21,9 @@ from coordinator.work.scheduler import Kind, current_scheduler
 ACCEPTED_PER_TURN = 16
 """How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work.
 
-TLS handshakes take longer, so their steps wait in the scheduler. Each waiting step counts towards this number. That
-keeps a flood in the system's queue, where it costs nothing, and lets the handshakes that have begun finish soon.
+TLS handshakes take longer, so their steps wait in the scheduler. Each waiting step counts towards this number. So a
+flood of connections stays in the kernel's accept queue, where it costs nothing, and the handshakes that have begun
+finish soon.
 """
 STANDING_S = 1.0
 """Load shedding begins when the accept queue has not been empty for this long, and a waiting client has given up."""
@@ -94,7 +95,7 @@ class Acceptor:
         """How many TLS handshakes wait in the scheduler."""
         self._try_again = try_again or (lambda _: refusal)
         self._standing_since = math.inf
-        """Since when the queue has not been empty."""
+        """The time since which the accept queue has not been empty, or infinity while it is empty."""
         self._sheds = False
         self._marked, self._marked_at = 0, 0.0
         """`_marked` is the number of connections that were queued at the time `_marked_at` and are still waiting."""
@@ -272,7 +273,8 @@ class Acceptor:
     def close(self) -> None:
         """Closes the socket, and ends handshakes in progress. Call it a turn of the event loop after `stop_accepting`.
 
-        The handshake of a connection that was just accepted has not begun, and could not clean up if it was cancelled.
+        That turn lets the tasks of newly accepted connections start. A task that is cancelled before it has started
+        could not close its connection.
         """
         self._socket.close()
         if self._encryption is not None:

@@ -73,7 +73,7 @@ class ReplyingTransport(asyncio.DatagramTransport):
 
 
 def _as_source(level: int, info: bytes) -> bytes:
-    """Turns the `in_pktinfo` or `in6_pktinfo` of a request into that of its reply; see ip(7) and RFC 3542.
+    """Turns the `in_pktinfo` or `in6_pktinfo` of a request into the reply's control data; see ip(7) and RFC 3542.
 
     The route chooses the interface, except for a link-local address, which is only valid on its own interface.
     """

@@ -25,7 +25,7 @@ Unanswered = Callable[[], float]
 def expect_acknowledgements(
     get_extra_info: Callable[[str], Any], timeout_s: float
 ) -> Unanswered | None:
-    """Breaks the connection of a transport if what it sends is not acknowledged within this time (RFC 5482).
+    """Makes the kernel close a connection if sent data is not acknowledged within `timeout_s` (RFC 5482).
 
     Returns a function that detects a silent peer before the timeout, or None if the system does not support that.
     """

@@ -80,7 +80,7 @@ class Encryption:
 
     @property
     def validities(self) -> Sequence[Validity]:
-        """The status of the certificate in use, followed by that of the clients' CA file if there is one."""
+        """The status of the certificate in use, followed by the status of the clients' CA file if there is one."""
         return self._current.validities
 
     def handshake_failed(self, error: OSError, host: str) -> None:
@@ -106,10 +106,10 @@ class Encryption:
         return bool(reason)
 
     def refusal_of_call(self, pem: bytes, peer: str, *, resumed: bool) -> str:
-        """Returns why grpcio's server must refuse a call with these certificates, from this address and port.
+        """Returns why grpcio's server must refuse a call, or an empty string if the call is allowed.
 
-        Validity periods are only checked on a connection's first call, because a connection stays open when its
-        certificates expire.
+        `pem` has the client's certificates, and `peer` is its address with the port. Validity periods are only checked
+        on a connection's first call, because a connection stays open when its certificates expire.
         """
         connection = hash((pem, peer, resumed))
         new, reason = connection not in self._admitted, ""

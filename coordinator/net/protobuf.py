@@ -80,7 +80,7 @@ class EncodedMessage:
 
 
 def parts_of(message: Message) -> Sequence[bytes]:
-    """Returns an encoded message, in parts if it consists of them."""
+    """Returns a message's encoding as a sequence of byte strings. The parts of a `PartlyEncoded` are not joined."""
     if isinstance(message, PartlyEncoded):
         return message.parts()
     return (message.SerializeToString(),)

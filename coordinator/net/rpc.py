@@ -51,7 +51,10 @@ class Call(Protocol):
 
     @property
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """The client's certificate, as from `ssl.SSLSocket.getpeercert`, or None if it sent none."""
+        """The client's certificate, as from `ssl.SSLSocket.getpeercert`, or None if it sent none.
+
+        On grpcio's server, it is always None.
+        """
         ...
 
     @property
@@ -89,7 +92,10 @@ class WatchedStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
 
 
 class DivertibleStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
-    """A stream whose client always uses the first of its addresses that answers, whatever its calls return."""
+    """A stream whose client can be sent to another server.
+
+    This is needed for clients that always use the first of their addresses that answers, even if their calls fail.
+    """
 
     def divert(self, lasts: Callable[[], bool]) -> None:
         """Makes the client reconnect for its next call, to another server if it can.
@@ -106,7 +112,7 @@ def _identity(value: Any) -> Any:
 
 @dataclass(frozen=True)
 class LargeReply:
-    """A reply that takes much memory once it is made, so a server may wait until the client has read earlier ones."""
+    """A reply that takes much memory. A server may postpone building it until the client has read earlier replies."""
 
     make: Callable[[], Coroutine[Any, Any, Message]]
 
@@ -122,7 +128,7 @@ class SplitMethod:
     begin: Callable[[Any, Any], Awaitable[Any]]
     """Takes the call and its request. Returns an awaitable, whose result takes little memory.
 
-    If it is a future, it is cancelled when the call ends early.
+    If the awaitable is a future, it is cancelled when the call ends early.
     """
     finish: Callable[[Any], Message | LargeReply | Awaitable[Message | LargeReply]] = _identity
     """Takes the result of the awaitable. Returns the reply, which may be large."""
@@ -234,7 +240,7 @@ class Bidi:
     urgent: bool = False
     """Whether a call begins at once, however busy the member is. Keep-alives need this."""
     watches: bool = False
-    """Whether a call follows changes or messages. Such calls have their own queue, so that they delay no others."""
+    """Whether a call is a watch or a subscription. Such calls have their own queue, so they delay no other calls."""
     renews_token: bool = False
     """Whether the field `token` of a request replaces the stream's token. This can't be combined with `drains`."""
 

@@ -160,15 +160,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     pieces.append(piece)
             except ssl.SSLWantReadError:
                 pass
-            except (
-                ssl.SSLZeroReturnError
-            ):  # After `close`, OpenSSL reports the end of the input in this way.
+            except ssl.SSLZeroReturnError:
+                # After `close`, OpenSSL reports the end of the input in this way.
                 self._ended = True
                 break
         return b"".join(pieces)
 
     def _deliver_soon(self) -> None:
-        """Passes on what arrived with the end of the handshake, or while reading was paused."""
+        """Passes on the input that arrived with the end of the handshake, or while reading was paused."""
         if self._incoming.pending or self._ended:
             asyncio.get_running_loop().call_soon(self._deliver)
 
@@ -212,7 +211,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._tcp.write(b"".join(records))
 
     def close(self) -> None:
-        """Ends the output, and discards input until the client closes, as a reset could make it lose that output."""
+        """Ends the output, and discards input until the client closes the connection.
+
+        Closing at once could cause a TCP reset, which could make the client lose the last output.
+        """
         if self.is_closing():
             return
         self._close_timer = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self.abort)

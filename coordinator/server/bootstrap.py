@@ -49,7 +49,7 @@ class InitialCluster:
     peers: tuple[Peer, ...]
     """All members, including this one."""
     founded: bool = field(default=False, compare=False)
-    """Whether this node is a founding member. A data folder that was used before must have a record of that."""
+    """Whether this node is a founding member. For a used data folder, the marker file `FOUNDED` decides that."""
 
     @property
     def this(self) -> Peer:
@@ -131,7 +131,8 @@ def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster
         identity.cluster_key, identity.name, identity.member_set.peers, founded
     )
     names = tuple(peer.name for peer in initial.peers)
-    # The key of a cluster that was made from the last survivor of another one does not follow from the configuration.
+    # The cluster key can't be derived from the configuration if this member joined later, or if the cluster was
+    # restored or forced from the data of another cluster.
     derived_key = not initial.joined and not identity.reborn
     if derived_key and cluster_key(settings.cluster_token, names) != initial.cluster_key:
         raise ConfigError(

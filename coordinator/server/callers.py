@@ -111,8 +111,8 @@ class Client:
         node = self._access.node_of(self.user_of(self), self._opened)
         known = node.rights.root or node.state.accounts.user(node.user) is not None
         if not known and (self._claimed or (was_known and node.user)):
-            # The client's password or certificate was never checked against the current accounts. That happens when the
-            # client reconnects.
+            # The client's password or certificate was never checked against the current accounts. Refuse the client, so
+            # that its credentials are checked when it reconnects.
             raise login_required()
         self.known, self._node = known, node
         self._opened_as = node.user or self._opened_as

@@ -13,7 +13,7 @@ from coordinator.errors import RequestError
 class Confirming(asyncio.Protocol):
     """Holds back a client's bytes until this member has applied everything that was committed when they arrived.
 
-    So the state is current for each request in those bytes. If no majority confirms that, the connection ends.
+    So the state is current for each request in those bytes. If no majority confirms the state, the connection ends.
     """
 
     def __init__(self, protocol: asyncio.Protocol, node: UserNode) -> None:
@@ -40,9 +40,8 @@ class Confirming(asyncio.Protocol):
             self._transport.pause_reading()
 
     def eof_received(self) -> bool | None:
-        if not self._held or self._transport.get_extra_info(
-            "sslcontext"
-        ):  # TLS can't stay half open.
+        # With TLS, pass on the end of the stream at once, because a TLS connection can't stay half open.
+        if not self._held or self._transport.get_extra_info("sslcontext"):
             return self._protocol.eof_received()
         self.data_received(b"")
         return True

@@ -7,9 +7,9 @@ collection, so that no garbage is frozen. With a large state, objects are also f
 survived, such as the caches of gateways. A frozen object that later becomes garbage in a reference cycle is never
 freed, so the number of objects frozen for this reason is limited.
 
-Frozen objects can only be unfrozen and collected all at once, which is slow. So after most watches have ended, that is
-only done if the number of frozen objects shows that the watches' objects were not freed. A connection has about as many
-objects as a watch, and is counted as a watch.
+Frozen objects can only be unfrozen and collected all at once, which is slow. So after most watches have ended, such a
+collection only runs if the number of frozen objects shows that the watches' objects were not freed. A connection has
+about as many objects as a watch, and is counted as a watch.
 """
 
 from __future__ import annotations

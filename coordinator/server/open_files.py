@@ -18,7 +18,7 @@ OPEN_MAX = 10_240
 CLIENT_PORT_SHARE = 0.4
 """The minimum share of the file descriptors that goes to `connections_max`, however many gateways are on."""
 HTTP_KEPT = 1_000
-"""Down to this number, `http_connections_max` is reduced before any other limit."""
+"""If file descriptors are short, `http_connections_max` is first lowered as far as this, before any other limit."""
 
 log = structlog.get_logger()
 

@@ -52,7 +52,10 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 def take(file: Path) -> bytes | None:
-    """Deletes a file and returns its content, or None unless it exists and belongs to root or the folder's owner."""
+    """Deletes a file and returns its content.
+
+    Returns None if the file can't be read or deleted, or belongs neither to root nor to the folder's owner.
+    """
     try:
         with open(os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as opened:
             owner, content = os.fstat(opened.fileno()).st_uid, opened.read(SIZE_BYTES_MAX)

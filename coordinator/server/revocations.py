@@ -1,7 +1,7 @@
 """Watches the keys that list revoked certificates, and makes sure that no revocation is ever lost.
 
 A node also stores the revocations in its data folder. So it refuses the certificates even before it has read its log.
-It also rewrites a revocation's key if that has disappeared, for example because all keys were deleted or an older
+It also rewrites a revocation's key if the key has disappeared, for example because all keys were deleted or an older
 backup was restored.
 """
 

@@ -368,7 +368,7 @@ class Server:
         return "it has lost the end of its journal, and waits to catch up from a leader"
 
     def _lacks_first_steps(self) -> str:
-        """Returns why a new cluster does not take all kinds of writes yet, or an empty string if it does."""
+        """Returns why a new cluster still refuses some kinds of writes, or an empty string if it accepts all."""
         if self.node.founding:
             others = (peer for peer in self._engine.members if peer.id != self.node.member.id)
             absent = ", ".join(peer.name for peer in others if not self._engine.connected(peer.id))
@@ -434,8 +434,8 @@ class Server:
         """Waits until this node knows a leader and has caught up; for a limited time, as there may be no majority.
 
         Requests before that would fail because there is no leader, and many clients do not retry. A cluster's only
-        voter does not wait, because it soon elects itself. After a restore it waits too, because its election then
-        raises the revision.
+        voter does not wait, because it soon elects itself. After a restore, even an only voter waits, because its
+        election raises the revision.
         """
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
         if not others and self.node.state.head.cluster_id >= 0:
@@ -444,7 +444,7 @@ class Server:
             await self.node.read(local=False, min_revision=0, deadline=deadline)
 
     async def _watch_health(self) -> None:
-        """Keeps the gRPC health service current: this node is serving while it knows a leader and is current."""
+        """Updates the gRPC health service, which reports SERVING while this node knows a leader and is up to date."""
         await self._ready.wait()
         known = None
         while True:
@@ -558,7 +558,7 @@ def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _await_chain(awaited: object) -> Iterator[str]:
-    """Yields the source location of a coroutine and of each nested await. A task's own stack has only the first."""
+    """Yields the source location of a coroutine and of each nested await. `Task.get_stack` omits the nested ones."""
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         code = frame.f_code
         yield f"{code.co_filename}:{frame.f_lineno} in {code.co_qualname}"

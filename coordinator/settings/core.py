@@ -82,14 +82,16 @@ class Limits(Section):
     watch_message_size_bytes_max: int = limit(
         1 * MIB, "Approximate maximum size of a message that carries watch events.", internal=True
     )
-    sessions_max: int = limit(250_000, "Maximum number of open sessions.")
+    sessions_max: int = limit(250_000, "Maximum number of open sessions in the cluster.")
     session_ttl_ms_min: int = limit(500, "Shortest TTL that a session may have.")
     session_ttl_ms_max: int = limit(86_400_000, "Longest TTL that a session may have.")
     session_metadata_size_bytes_max: int = limit(
         4 * KIB, "Maximum size of a session's metadata.", capped_by=("request_size_bytes_max",)
     )
     keep_alive_ids_max: int = limit(
-        10_000, "Maximum number of sessions in one keep-alive message.", internal=True
+        10_000,
+        "Maximum number of sessions in one keep-alive message, and on one keep-alive stream.",
+        internal=True,
     )
     pipeline_calls_max: int = limit(
         4_096,
@@ -115,9 +117,13 @@ class Limits(Section):
         "larger command gets a bundle of its own.",
         internal=True,
     )
-    proposals_max: int = limit(10_000, "Maximum number of writes in progress through one node.")
+    proposals_max: int = limit(
+        10_000,
+        "Maximum number of writes that one node has received from clients and not yet completed.",
+    )
     proposals_size_bytes_max: int = limit(
-        64 * MIB, "Maximum total size of the writes in progress through one node."
+        64 * MIB,
+        "Maximum total size of the writes that one node has received from clients and not yet completed.",
     )
     streams_max: int = limit(
         20_000,
@@ -215,8 +221,8 @@ class Limits(Section):
     )
     guard_share_percent: int = limit(
         50,
-        "If more than this percentage of a service's instances are overdue or were lost within `guard_window_ms`, "
-        "the guard (self-preservation) keeps those instances listed for a while.",
+        "If more than this percentage of a service's instances have missed their keep-alives or were lost within "
+        "`guard_window_ms`, the guard (self-preservation) keeps those instances listed for a while.",
     )
     guard_instances_min: int = limit(
         4,
@@ -231,9 +237,8 @@ class Limits(Section):
     )
     import_keys_max: int = limit(
         10_000,
-        "Maximum number of keys in one copy, rename or import over HTTP, or in one bulk transaction, such as "
-        "`coordctl config push` sends. Over HTTP, all keys and values together may take half of "
-        "`peer_frame_size_bytes_max`.",
+        "Maximum number of keys in one copy, rename or import over HTTP, or in one bulk transaction (which `coordctl "
+        "config push` uses). Over HTTP, all keys and values together may take half of `peer_frame_size_bytes_max`.",
     )
     check_interval_ms_min: int = limit(1_000, "Shortest interval that a health check may have.")
     channel_size_bytes_max: int = limit(
@@ -283,7 +288,9 @@ class Limits(Section):
 class Timing(Section):
     """Timeouts and periods."""
 
-    heartbeat_ms: int = timing(100, "Interval of an idle leader's heartbeats.")
+    heartbeat_ms: int = timing(
+        100, "How often an idle leader sends a heartbeat to the other nodes."
+    )
     election_timeout_ms_min: int = timing(
         600,
         "Shortest election timeout: how long a follower waits for a leader's message before it stands for election.",
@@ -363,9 +370,9 @@ class Timing(Section):
     client_stall_ms: int = timing(
         30_000,
         "How long a client above `connection_unread_bytes_max` may go without reading, and how long the request "
-        "message of a call may take to arrive. Both timeouts apply only if `grpc_host` is `front`. The setting also "
-        "limits how long a client may take to read one part of etcd's `RangeStream` or of a streamed HTTP response, "
-        "such as an export or a watch. A client that pauses for longer is cut off, even below "
+        "message of a unary call may take to arrive. Both timeouts apply only if `grpc_host` is `front`. The setting "
+        "also limits how long a client may take to read one part of etcd's `RangeStream` or of a streamed HTTP "
+        "response, such as an export or a watch. A client that pauses for longer is cut off, even below "
         "`connection_unread_bytes_max`.",
         internal=True,
     )
@@ -396,8 +403,8 @@ class Timing(Section):
     )
     checks_session_ttl_ms: int = timing(
         5_000,
-        "How long until another node takes over a dead node's health checks and webhooks. Must be between 500 and "
-        "600000.",
+        "How long it takes until another node takes over a dead node's health checks and webhooks. Must be between "
+        "500 and 600000.",
         least=500,
         most=600_000,
         internal=True,
@@ -454,7 +461,11 @@ class Settings(Section):
     """All settings of a node. The defaults run a cluster of one node on loopback."""
 
     name: str = text("n1", "Name of this node.", metavar="NAME")
-    data_dir: str = text("coordinator-data", "Folder for journal and snapshots.", metavar="DIR")
+    data_dir: str = text(
+        "coordinator-data",
+        "Folder in which the node stores its data: the Raft log and snapshots.",
+        metavar="DIR",
+    )
     client_address: str = address(
         "Address on which the node listens for clients.", "127.0.0.1:2379", local_port=0
     )
@@ -466,12 +477,12 @@ class Settings(Section):
     )
     advertised_client_address: str = remote_address(
         "Address at which clients reach this node, for example behind NAT or in a container. Defaults to "
-        "`client_address`. If `client_address` is a wildcard such as 0.0.0.0, the default uses the host by which "
-        "other nodes know this node."
+        "`client_address`. If `client_address` is a wildcard such as 0.0.0.0, the default combines its port with the "
+        "host by which other nodes know this node."
     )
     advertised_peer_address: str = remote_address(
         "Address at which other nodes reach this node, if `cluster` does not list it. Defaults to `peer_address`. If "
-        "`peer_address` is a wildcard such as 0.0.0.0, the default uses this machine's host name."
+        "`peer_address` is a wildcard such as 0.0.0.0, the default combines its port with this machine's host name."
     )
     cluster: tuple[Member, ...] = declare(
         (),
@@ -545,13 +556,13 @@ class Settings(Section):
     auth_from_start: bool = switch(
         "Turn authentication on at startup, serve no client before that, and refuse to turn it off. A new cluster "
         "gets the user `root`, who logs in with a client certificate for that name, so this setting requires "
-        "`tls_client_ca_file`."
+        "`tls_client_ca_file`, and `grpc_host` must be `front`."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
         "for clients don't need this setting if TLS is mandatory and `tls_client_ca_file` or `login_required` is "
-        "set. `peer_address` doesn't need it if TLS between nodes is mandatory, `dns_address` doesn't if "
-        "`dns_allow_remote` is set, and `http_address` doesn't if it serves only metrics and health."
+        "set. `peer_address` doesn't need it if TLS between nodes is mandatory, `dns_address` doesn't need it if "
+        "`dns_allow_remote` is set, and `http_address` doesn't need it if it serves only metrics and health."
     )
     grpc_host: str = choice(
         ("front", "grpcio"),
@@ -609,7 +620,7 @@ class Settings(Section):
         return tuple(f"{member.peer_address.rpartition(':')[0]}:{port}" for member in others)
 
     def address_for_clients(self, address_for_peers: str) -> str:
-        """Returns where clients reach this node, given its address in the member set."""
+        """Returns the address at which clients reach this node, given the peer address that the cluster has stored."""
         return self.advertised_client_address or reachable(self.client_address, address_for_peers)
 
     def of(self, kind: type[SectionT]) -> SectionT:

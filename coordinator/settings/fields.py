@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from coordinator.settings.core import Settings
 
 TABLES = ("limits", "timing")
-"""The tables of the TOML file. Their settings have no flags."""
+"""The tables of the TOML file. The settings in these tables have no command-line flags."""
 NETWORKS_MAX = 256
 
 _BOOLEANS = dict.fromkeys(("true", "1", "yes", "on"), True) | dict.fromkeys(
@@ -48,7 +48,10 @@ class Listening:
     """The properties of the server that listens at a declared address."""
 
     tls: bool
-    """Whether the server uses the TLS settings for clients. If not, a non-loopback address requires `insecure`."""
+    """Whether the server uses the TLS settings for clients.
+
+    If it does not, a non-loopback address requires `insecure` or `allowed_by`. `load._danger` has the exceptions.
+    """
     local_port: int | None
     """The index of this port among a node's ten ports in a local cluster, or None if local clusters don't open it."""
     allowed_by: str = ""
@@ -66,7 +69,7 @@ class Setting:
     table: str = ""
     """The TOML table that contains the setting (one of `TABLES`). It is empty for a top-level setting."""
     listening: Listening | None = None
-    """Set if the node listens at this address."""
+    """The properties of the server, if the setting is an address on which the node listens. Otherwise None."""
     descriptors: bool = False
     """Whether each item that this limit counts, such as a connection, needs a file descriptor."""
     internal: bool = False
@@ -117,7 +120,7 @@ def addresses(section: Section) -> Iterator[tuple[str, str, Listening]]:
 
 
 def is_served(section: Section) -> bool:
-    """Returns False if a section has addresses, and all of them are empty."""
+    """Returns whether a section is enabled: it declares no listening address, or it has a non-empty address."""
     return any(addresses(section)) or not any(each.listening for each in declared(type(section)))
 
 

@@ -55,7 +55,7 @@ class Admission:
         """Whether the state is so large that a user may have reached its share."""
 
     def applied(self) -> None:
-        """Updates whether space is contested. Must be called after the state has changed."""
+        """Recomputes `_contested`. Must be called after the state has changed."""
         self._contested = (
             self._state.accounts.shared
             and self._state.size_bytes >= UNCONTESTED_SHARE * self._limits.state_size_bytes_max
@@ -82,7 +82,10 @@ class Admission:
         return reservation
 
     def rehearse(self, command: Description) -> None:
-        """Raises RequestError if a command would be refused regardless of the current write rate. Counts no write."""
+        """Raises RequestError if a command would be refused regardless of the current write rate.
+
+        This is a dry run, which does not count towards the write rate.
+        """
         if command.author is not None and command.author != SYSTEM:
             self._check_room(command, command.author)
             quota = self._quotas.users.get(command.author)
@@ -153,9 +156,8 @@ class Admission:
         branches = changes_of(command.effect, state)
         grows = command.adds_details or any(sum(size for *_, size in each) > 0 for each in branches)
         if command.session_bytes is not None:
-            grows = (
-                grows or bool(sessions.count)
-            )  # The first session is allowed, because a client needs it to number its delete requests.
+            # A user's first session is allowed, because a client needs a session for the request ids of its deletes.
+            grows = grows or bool(sessions.count)
         elif command.request is not None and command.effect is not None and not grows:
             # Stored results also take space. A client that acknowledges its results stays below their limit, so it can
             # still delete keys, even in transactions with conditions and reads.

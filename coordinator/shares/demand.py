@@ -41,7 +41,7 @@ def _written(put: Put, state: StateMachine) -> Change:
 def _branch(ops: tuple[Op, ...], state: StateMachine) -> list[Change]:
     """Returns the largest change of each key. Consul's and ZooKeeper's writes may change a key several times.
 
-    Deletes in inner transactions offset nothing, as it is not known which of their branches run.
+    Deletes in nested transactions are not subtracted, as it is not known which of their branches run.
     """
     numbered: list[Change] = []
     changes: dict[bytes, Change] = {}

@@ -43,7 +43,7 @@ class Shares:
         self.refusals: Counter[str] = Counter()
         """The number of refusals for each resource."""
         self.writes: Counter[str] = Counter()
-        """The number of commands that each user has proposed through this member. The key "" stands for no user."""
+        """How many commands each existing user has proposed through this member. The key "" stands for no user."""
 
     def count_write(self, user: str) -> None:
         """Counts a command, unless its user does not exist."""

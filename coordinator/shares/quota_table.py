@@ -49,7 +49,10 @@ class QuotaTable:
         self._state = state
         self.users: dict[str, UserQuota] = {}
         self.allowances: dict[str, tuple[float, float]] = {}
-        """The token bucket of each user with a write quota: the remaining writes, and when they were last computed."""
+        """The token bucket of each user with a write quota.
+
+        It consists of the remaining writes, and the event loop's time at which they were last computed.
+        """
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()
         """The number of refusals for each kind of quota and resource."""
@@ -103,7 +106,7 @@ class QuotaTable:
 
     @property
     def measuring(self) -> bool:
-        """Whether `measure` has something to do."""
+        """Whether the existing keys of any prefix still have to be measured."""
         return bool(self._unmeasured)
 
     def measure(self) -> None:

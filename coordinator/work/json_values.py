@@ -18,5 +18,5 @@ def has_more_values(text: bytes, most: int) -> bool:
 
 
 def _marks(text: bytes) -> int:
-    """Returns the number of characters that a value may follow."""
+    """Counts commas and opening brackets. Each value in a list or object is introduced by one of them."""
     return text.count(b",") + text.count(b"[") + text.count(b"{")

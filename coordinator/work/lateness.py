@@ -17,7 +17,10 @@ class Lateness:
         self._on_tick: list[Callable[[float, float, float], None]] = []
 
     def on_lag(self, observer: Callable[[float, float], None]) -> None:
-        """Registers a callback for the start and end time of each lag. It is called again if the same lag goes on."""
+        """Registers a callback that gets the start and end time of each lag.
+
+        If the same lag goes on, the callback is called again with a later end.
+        """
         self._on_lag.append(observer)
 
     def on_tick(self, observer: Callable[[float, float, float], None]) -> None:

@@ -41,7 +41,7 @@ def answer(job: Job) -> Answer:
 def resident_bytes() -> int:
     """Returns the resident memory of this process."""
     try:
-        # On Linux, `ru_maxrss` includes the size of the node that has started the process.
+        # Prefer /proc, because on Linux `ru_maxrss` includes the size of the node that has started the process.
         with open("/proc/self/statm", "rb") as figures:
             return int(figures.read().split()[1]) * resource.getpagesize()
     except OSError:

@@ -25,7 +25,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.thresholds import LAG_S
 
 TURN_S = 0.004
-"""The budget of a turn. A piece of work that has begun is not interrupted."""
+"""The time budget for clients' work in one turn of the event loop. Work that has begun is not interrupted."""
 BACKLOG_FACTOR = 3
 """While admitted requests pile up, the budget is this multiple of the time that the loop spent outside the queues."""
 TURN_S_MAX = 0.04
@@ -119,9 +119,8 @@ class Turn(asyncio.Future[ValueT]):
             self._first = fn, context
 
     def cancel(self, msg: Any | None = None) -> bool:
-        self._first = (
-            None  # Keeping it would form a reference cycle through the traceback of its task.
-        )
+        # Drop the callback, which would form a reference cycle through the traceback of its task.
+        self._first = None
         return super().cancel(msg)
 
     def give(self) -> None:
@@ -206,7 +205,7 @@ class Scheduler:
         return turn
 
     def release(self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
-        """Queues a future that has waited for something else so far. It gets the result `value`."""
+        """Queues an existing future, whose work has become ready to run. At its turn, it gets the result `value`."""
         if self._later is not None:
             self._later.append((user, kind, turn, value))
         else:

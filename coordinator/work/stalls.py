@@ -50,7 +50,7 @@ class StallMonitor:
         """The CPU time of the loop at the last tick."""
         self._sampled_at = 0.0
         self._seconds_by_place: dict[str, float] = {}
-        """How long the loop was seen at each place since the last tick."""
+        """Maps each sampled call stack to the seconds that the loop has spent there since the last tick."""
         self._logged_at = self._logged_s = 0.0
 
     def start(self) -> None:
@@ -95,7 +95,10 @@ class StallMonitor:
                 _thread.interrupt_main(SAMPLE_SIGNAL)
 
     def _sample(self, _signal: int, frame: FrameType | None) -> None:
-        """Attributes the time since the last sample to a stack: a call into C is sampled only once, when it returns."""
+        """Attributes all the time since the last sample to the current stack.
+
+        Counting samples would not do, because a long call into C is sampled only once, when it returns.
+        """
         now = time.monotonic()
         seconds = now - max(self._sampled_at, self._due_at)
         self._sampled_at = now

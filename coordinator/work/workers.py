@@ -24,7 +24,7 @@ from coordinator.work.frames import Answer, Job, read_frame, write_frame
 from coordinator_common.sizes import size_text
 
 PROCESSES_MAX = 2
-"""The number of worker processes.
+"""The maximum number of worker processes.
 
 Each user gets one process at a time, so that other users need not wait. Jobs without a user may use all processes.
 """

@@ -28,15 +28,15 @@ STATUSES: dict[registry_pb2.State, str] = {
     registry_pb2.STATE_MAINTENANCE: "maintenance",
     registry_pb2.STATE_UNKNOWN: "unknown",
 }
-"""The word for each state, as it is stored in keys."""
+"""Maps each state of the protobuf API to the status string that is stored in keys."""
 
 STATES = {status: state for state, status in STATUSES.items()}
 
 
 def status_of(state: registry_pb2.State, default: str = "") -> str:
-    """Returns the word for a state, or the default if it is unspecified.
+    """Returns the status string for a state, or `default` if the state is unspecified.
 
-    Raises FieldError for an unknown state, and for an unspecified one without a default.
+    Raises FieldError for an unknown state, and for an unspecified state without a default.
     """
     status = STATUSES.get(state) or (default if state == 0 else "")
     if not status:
@@ -115,7 +115,8 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
 def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
     """Returns a change as a client sees it; see `listing.Seen`.
 
-    An instance that begins to match the client's filter is reported as added, and an instance that no longer matches as
+    `was` and `now` say whether the instance matched the client's filter before and after the change. An instance that
+    begins to match the client's filter is reported as added, and an instance that no longer matches is reported as
     removed. Returns None if the client sees no change.
     """
     pb = registry_pb2.Change
@@ -131,11 +132,12 @@ def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change 
 
 # --- health checks --------------------------------------------------------------------------------
 #
-# The fields of the messages are named as in a definition (docs/reference/keys.md). Unset fields are left out.
+# The fields of the messages are named as in an instance's JSON definition (docs/reference/keys.md). Unset fields are
+# left out.
 
 
 def check_fields(name: str, check: registry_pb2.Check) -> dict[str, Any]:
-    """Returns a check as a definition stores it. Raises FieldError for an invalid name or a missing kind."""
+    """Converts a check to its fields in a JSON definition. Raises FieldError for an invalid name or a missing kind."""
     kind = kind_of(name, check.WhichOneof("kind"))
     fields: dict[str, Any] = {"kind": kind}
     for message in (getattr(check, kind), check):

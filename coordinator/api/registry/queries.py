@@ -34,7 +34,7 @@ ListResponse = registry_pb2.RegistryListResponse
 WatchStream = Stream[registry_pb2.RegistryWatchRequest, Message]
 
 SHARED_CHANGES_MAX = 256
-"""The maximum number of changes in one catalog step whose encoding is cached and shared by all clients."""
+"""The maximum number of changes in one revision whose encoding is cached and shared by all clients."""
 
 _CHANGES = registry_pb2.RegistryWatchResponse.DESCRIPTOR.fields_by_name["changes"].number
 _ENDPOINTS = registry_pb2.FollowResponse.DESCRIPTOR.fields_by_name["endpoints"].number

@@ -30,7 +30,7 @@ def receive_size_bytes_max(limits: Limits) -> int:
 
 
 def send_size_bytes_max(limits: Limits) -> int:
-    """Returns the maximum size of a sent message. It exceeds the limits on replies, because those only count keys."""
+    """Returns the maximum size of a sent message. It exceeds the limits on replies, which only count keys."""
     return max(4 * limits.txn_reply_size_bytes_max, 2 * limits.etcd_reply_size_bytes_max)
 
 

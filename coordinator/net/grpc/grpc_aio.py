@@ -29,7 +29,7 @@ from coordinator.net.rpc import Bidi, Message, Service, Unary, stopping
 from coordinator.settings.core import Limits
 
 SETTLE_S = 1.0
-"""How long the final status of a stream waits until the last message is sent."""
+"""The timeout for sending a stream's last message, before the stream's final status is sent."""
 
 log = structlog.get_logger()
 
@@ -70,7 +70,8 @@ class _AioCall:
         return None if message is grpc.aio.EOF else message
 
     async def send(self, response: Any) -> None:
-        # Shielded, as grpcio accepts no status while a message is being sent, even if that was cancelled.
+        # Shield the write, because grpcio accepts no status while a message is being sent, even if the write was
+        # cancelled.
         self._write = write = asyncio.ensure_future(self._context.write(response))
         write.add_done_callback(_retrieve)
         await asyncio.shield(write)
@@ -128,7 +129,10 @@ def _not_valid(reason: str) -> RequestError:
 
 
 class _RevocationCheck:
-    """Refuses and ends the calls of revoked certificates: grpcio can neither check them nor close a connection."""
+    """Refuses and ends the calls of clients whose certificates are revoked.
+
+    This is done per call, because grpcio can neither check for revocations nor close a connection.
+    """
 
     def __init__(self, encryption: Encryption | None) -> None:
         self._encryption = encryption

@@ -51,11 +51,11 @@ server_log.addFilter(_ForeignErrors())
 
 
 class Stopping(CoordinatorError):
-    """The listener stops, so an endless response has to end."""
+    """The listener stops, so an endless response, such as a watch or a long poll, has to end."""
 
 
 class HttpListener:
-    """Serves HTTP/1.1 on the connections that the host or the gRPC server passes on."""
+    """Serves HTTP/1.1 on the connections that `NodeHost` or the gRPC server passes on."""
 
     def __init__(
         self,
@@ -146,7 +146,7 @@ class HttpListener:
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
         """Answers a request. Gives every error a JSON body, without internal details."""
-        # A running timer would keep the memory of the connection, and many connections end after one request.
+        # Cancel the timer, which would keep the connection in memory. Many connections end after one request.
         if (timer := self._silent.pop(request.protocol, None)) is not None:
             timer.cancel()
         try:
@@ -220,7 +220,7 @@ class HttpListener:
 
 
 class _Counted(asyncio.Protocol):
-    """Stands between a transport and aiohttp's protocol, which does not report when its connection ends."""
+    """Wraps aiohttp's protocol to count open connections, because aiohttp does not report when a connection ends."""
 
     def __init__(self, protocol: asyncio.Protocol, connections: Connections) -> None:
         self._protocol = protocol

@@ -74,11 +74,14 @@ UNFINISHED_BYTES_MAX = 64 * MIB
 KEEP_ALIVE_PING = b"are-you?"
 """Payload of the PING that checks whether a client is still there."""
 INPUT_PING = b"backlog?"
-"""Payload of the PING that measures how long input waits: the answer comes behind all that the client has sent."""
+"""The payload of the PING that measures how long input waits. Its ACK queues behind the client's earlier input."""
 INPUT_WAIT_S_MAX = 1.0
 """While a connection's input waits longer than this, its calls are refused, which is much quicker than serving them."""
 GOAWAY_PING = b"leaving!"
-"""Payload of the PING after the first GOAWAY: a client that answers it has read both, and opens no more streams."""
+"""The payload of the PING that follows the first GOAWAY.
+
+A client that answers this PING has also read the GOAWAY, and opens no more streams.
+"""
 
 INTERNAL = FinalStatus(Status.INTERNAL.value, INTERNAL_MESSAGE)
 OVERDUE = FinalStatus(Status.DEADLINE_EXCEEDED.value, "Deadline Exceeded")
@@ -138,7 +141,7 @@ class FrontConnection(asyncio.Protocol):
         """Unary calls that had no message at the last check, with the time when that was first seen."""
 
         self._unparsed = bytearray()
-        """Input that waits for its turn."""
+        """Received bytes that wait until the scheduler has time to parse them."""
         self._input_paused = False
         """Whether reading is paused because `_unparsed` is too large."""
         self._input_pinged_at = math.inf
@@ -159,7 +162,7 @@ class FrontConnection(asyncio.Protocol):
         self._waiting_for_transport: dict[WaitingStream, None] = {}
         """Streams that wait for the transport to accept more data."""
         self._waiting_for_window: dict[WaitingStream, None] = {}
-        """Streams that wait for their window."""
+        """Streams that wait for their flow-control window to open."""
         self._checked_unsent_total: int | None = None
         """The value of `http2.unsent_total` when `_waiting_for_window` was last checked.
 
@@ -168,7 +171,7 @@ class FrontConnection(asyncio.Protocol):
         self._unchecked_streams = 0
         """How many of `_waiting_for_window` are still to be checked, as their window may have opened."""
 
-        # Replies that are made later, so that the client does not have too much left to read.
+        # Replies whose encoding is postponed, so that the client does not have too much left to read.
         self._unread_max = server.limits.connection_unread_bytes_max
         self._finished_calls: dict[UnaryCall, asyncio.Future[Any]] = {}
         """Unary calls whose methods have finished, but whose replies were not made yet."""
@@ -220,9 +223,10 @@ class FrontConnection(asyncio.Protocol):
     def _is_parsed_at_once(self, data: bytes) -> bool:
         if len(data) > SMALL_BYTES_MAX:
             return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
-        # In an overrun turn, defer only new calls, which cost much more than messages of open streams. Don't defer them
-        # on a connection with a keep-alive stream, because they would hold up the keep-alives behind them. Don't defer
-        # PINGs either: without an answer, the client closes the connection, which looks like a crash.
+        # If this turn of the loop is far over its time budget, defer only new calls, which cost much more than messages
+        # of open streams. Don't defer them on a connection with a keep-alive stream, because they would hold up the
+        # keep-alives behind them. Don't defer PINGs either: without an answer, the client closes the connection, which
+        # looks like a crash.
         cheap = len(data) > 3 and data[3] in (DATA, PING)
         return cheap or self._urgent_id in self.calls or not self.server.scheduler.is_overrun()
 
@@ -232,7 +236,7 @@ class FrontConnection(asyncio.Protocol):
         )
 
     def _parse_waiting(self, _: object) -> None:
-        """Parses input that has waited, as far as there is time."""
+        """Parses input that has waited, until the scheduler's time is used up."""
         unparsed = self._unparsed
         try:
             while unparsed and not self._closing:
@@ -304,7 +308,7 @@ class FrontConnection(asyncio.Protocol):
         return self.server.scheduler.retry_after_ms(self.user, route.start) > 0
 
     def _forward_to_exchange(self, event: Content | Reset | Trailers) -> None:
-        """Handles an event whose stream is not a call: it is an exchange, or has already ended."""
+        """Passes an event to the non-gRPC request on its stream. Ignores the event if the stream has already ended."""
         exchange = self.exchanges.get(event.stream_id)
         if exchange is not None:
             exchange.receive(event)
@@ -763,7 +767,7 @@ class FrontConnection(asyncio.Protocol):
                 self.abort_call(call, NO_MESSAGE_IN_TIME)
 
     def shut_down(self) -> None:
-        """Asks the client to make new calls elsewhere, and ends streams of messages that do not end by themselves.
+        """Asks the client to make new calls elsewhere, and ends streaming calls that do not end by themselves.
 
         Unary calls that the client makes before it has read the GOAWAY are still served (RFC 9113, section 6.8).
         """
@@ -823,7 +827,7 @@ class FrontConnection(asyncio.Protocol):
 
 
 class FrontCall:
-    """The common part of unary calls and streams of messages."""
+    """The common part of unary calls and streaming calls."""
 
     __slots__ = (
         "_reader",
@@ -999,7 +1003,7 @@ class UnaryCall(FrontCall):
 
     def finish(self, waited: asyncio.Future[Any]) -> None:
         """Sends the response when the future that the method waits for is done."""
-        # Errors are small, so they don't wait.
+        # Postpone the reply if the client is behind with reading. Errors are small, so they are sent at once.
         if self.connection.behind and not (self.over or waited.cancelled() or waited.exception()):
             self.connection.finish_later(self, waited)
             return
@@ -1070,7 +1074,7 @@ class StreamCall(FrontCall):
         """The received messages, or None. An empty queue would take more memory than the rest of an idle stream."""
         self._message_arrived: asyncio.Future[None] | None = None
         self._unreturned = 0
-        """Received bytes that were not returned to the client's windows yet."""
+        """The number of received bytes for which the client has not got flow-control credit back yet."""
         self.headers_sent = False
         """Whether the response has begun."""
         self.writable: asyncio.Event | None = None

@@ -1,4 +1,4 @@
-"""The deadlines of all calls, on one timer: most calls end long before their deadline."""
+"""Enforces the deadlines of all calls with a single timer, because most calls end long before their deadline."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Protocol
 SLOT_S = 0.01
 """Deadlines are grouped into slots of this width, and expire at the end of their slot."""
 DISTANT_S = 7 * 86_400.0
-"""Timeouts are capped at this time, which is longer than any call lasts."""
+"""The longest timeout. A call with a later deadline expires after this time."""
 EMPTIED_MAX = 4_096
 """After this many slots became empty before their time, all empty slots are removed."""
 

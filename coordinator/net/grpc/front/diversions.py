@@ -24,7 +24,7 @@ class Diversions:
         self._hosts: dict[str, Callable[[], bool]] = {}
 
     def add(self, host: str, lasts: Callable[[], bool]) -> None:
-        """Diverts a host, until it connects while `lasts` returns False."""
+        """Delays a host's new connections for as long as `lasts` returns True."""
         self._hosts.pop(host, None)
         self._hosts[host] = lasts
         if len(self._hosts) > HOSTS_MAX:

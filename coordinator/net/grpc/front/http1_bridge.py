@@ -72,7 +72,7 @@ class ResponseReader:
 
     def __init__(self, method: bytes) -> None:
         self.begun = False
-        """Whether the headers were received; those of interim responses (1xx) don't count."""
+        """Whether the final headers were received. Interim responses (1xx) don't count."""
         self.over = False
         """Whether the response is complete."""
         self._no_content = method == b"HEAD"
@@ -180,7 +180,10 @@ class ClientConnection(Protocol):
 
 
 class Exchange(asyncio.Transport):
-    """A request and its response: an HTTP/2 stream to the client, and the transport of the HTTP server's protocol."""
+    """One non-gRPC request with its response.
+
+    The client sees an HTTP/2 stream, while the HTTP server uses this object as the transport of an HTTP/1 connection.
+    """
 
     def __init__(
         self, connection: ClientConnection, transport: asyncio.Transport, event: Headers
@@ -204,7 +207,7 @@ class Exchange(asyncio.Transport):
         """Whether the response is complete, or the client is gone."""
         self._reading = True
         self._received = bytearray()
-        """Content that the server has not read. Its credit is not returned, so the client's windows limit its size."""
+        """Content that the server has not read. Flow control limits its size, as no credit is returned for it."""
         self._unreturned = 0
         self._last_chunk_due = False
         """Whether the end of the chunked content is still to be forwarded."""

@@ -58,7 +58,7 @@ def detect_protocol(data: bytes) -> ClientProtocol:
 
 
 def try_again(data: bytes) -> bytes:
-    """Returns the refusal of a connection that began with these bytes. It says that no request was processed."""
+    """Returns an "overloaded" reply in the protocol of the first bytes, `data`. It says that no request was served."""
     if detect_protocol(data) is ClientProtocol.HTTP1:
         return HTTP1_OVERLOADED
     return settings([]) + goaway(0, ErrorCode.NO_ERROR, b"overloaded")

@@ -97,7 +97,7 @@ class FrontServer:
         return port
 
     async def start(self, refusal: RequestError | None = None) -> None:
-        """Starts to serve. With `refusal`, all calls get that error until this is called again without one."""
+        """Starts to serve. With `refusal`, all calls get that error until a later `start()` without `refusal`."""
         state = self._state or self._listen()
         status = None if refusal is None else status_of_error(refusal)
         state.starting_refusal = (
@@ -129,8 +129,8 @@ class FrontServer:
                 state.users.connections.full,
                 backlog=BACKLOG,
                 try_again=try_again,
-                # Consider only the queue of new connections: waiting watches must not keep clients out during a
-                # reconnect storm.
+                # Consider only the queue in which the input of new connections waits: waiting watches must not keep
+                # clients out during a reconnect storm.
                 busy=lambda: state.scheduler.wait_s("", Kind.INPUT) > WAIT_S_MAX,
             )
             for bound in self._sockets
@@ -195,9 +195,9 @@ class FrontServer:
     async def stop(self, grace_s: float) -> None:
         """Accepts no more connections, lets calls in progress finish for `grace_s`, then ends them. Idempotent.
 
-        A GOAWAY at once asks clients to make new calls elsewhere. Calls that they make before they read it are still
-        served. A connection is closed when its client has read the GOAWAY and has all its responses. So the server
-        refuses no call that would be unsafe to retry.
+        The server immediately sends a GOAWAY, which asks clients to make new calls elsewhere. Calls that they make
+        before they read it are still served. A connection is closed when its client has read the GOAWAY and has all its
+        responses. So the server refuses no call that would be unsafe to retry.
         """
         for bound in self._sockets:
             bound.close()

@@ -71,7 +71,7 @@ class OpenConnection(Protocol):
         ...
 
     def shut_down(self) -> None:
-        """Asks the client to make new calls elsewhere, and ends streams of messages that do not end by themselves."""
+        """Asks the client to make new calls elsewhere, and ends streaming calls that do not end by themselves."""
         ...
 
     def close_if_idle(self, now: float, overdue: bool) -> None:
@@ -155,11 +155,11 @@ class ServerState:
         self.flushes = FlushQueue(loop)
         self.deadlines = Deadlines(loop)
         self.starting_refusal: Refusal | None = None
-        """The response to all calls while the server only passes on HTTP requests."""
+        """The response to all gRPC calls while a starting node serves only HTTP requests. It is None at other times."""
         self.diversions = Diversions()
         self.stopping = asyncio.Event()
         self.stopping_refusal: Refusal | None = None
-        """The response to new streams of messages while the server stops. Unary calls are served to the end."""
+        """The response to new streaming calls while the server stops. Unary calls are served to the end."""
         self.connections: dict[OpenConnection, None] = {}
         self.closed = False
         """Whether the server has stopped. A connection that was still being accepted is then closed at once."""
@@ -167,7 +167,7 @@ class ServerState:
         self._to_cancel: deque[asyncio.Future[Any]] = deque()
 
     def begin_stopping(self) -> None:
-        """Refuses new streams of messages from now on, as they would have to end at once."""
+        """Refuses new streaming calls from now on, as they would have to end at once."""
         status = status_of_error(stopping())
         self.stopping_refusal = Refusal(status.code, status.trailers_only)
         self.stopping.set()
@@ -189,7 +189,8 @@ class ServerState:
             self._cancelled.add(task)
             task.add_done_callback(self._cancelled.discard)
             if not isinstance(task, asyncio.Task) or not _may_have_started(task):
-                # A future, or a task that has not started, as after an immediate reset: cancelling it is cheap.
+                # Cancelling is cheap for a plain future, and for a task that has not started because its stream was
+                # reset immediately. So cancel these at once.
                 task.cancel()
                 return
             if not self._to_cancel:

@@ -35,7 +35,7 @@ class Users:
         shares: Shares | None = None,
         user_of: Callable[[Call], str] = lambda call: "",
     ) -> None:
-        """`user_of` may raise RequestError."""
+        """`user_of` returns the user of a call, and may raise RequestError."""
         shares = shares or Shares()
         self._user_of = user_of
         self.connections = Connections(shares, limits.connections_max, "connections_max")
