@@ -168,8 +168,9 @@ class Limits(Section):
     )
     disk_free_bytes_min: int = limit(
         128 * MIB,
-        "Minimum free disk space. A node with less space stops storing new writes. If no majority of the nodes has "
-        "this much space, writes that add data are refused. 0 disables the check.",
+        "Minimum free disk space. A node with less space stops storing new writes, as long as the other nodes form a "
+        "working majority with enough space. If no majority of the nodes has this much space, writes that add data "
+        "are refused. 0 disables the check.",
         least=0,
     )
     peer_frame_size_bytes_max: int = limit(
