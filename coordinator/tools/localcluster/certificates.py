@@ -18,7 +18,7 @@ USER = "admin"
 
 
 def prepare(folder: Path, node: Node) -> None:
-    """Creates the missing certificates of a node and a user. Raises ClusterError."""
+    """Creates the CA, the node's certificate and the certificate of `USER`, unless they exist. Raises ClusterError."""
     from coordinator.tools.certs.authority import Use, create_authority  # slow to import
 
     place = CertificateFolder(folder / FOLDER)

@@ -29,7 +29,7 @@ Process = tuple[int, str] | tuple[int, str, str]
 """The arguments of `is_running`."""
 
 _children: dict[int, subprocess.Popen[bytes]] = {}
-"""Child processes of this process, which has to collect their exit codes; otherwise they stay as zombies."""
+"""The node processes that this process has started, by pid. They must be reaped, or they would remain as zombies."""
 
 
 def server_command() -> list[str]:
@@ -132,7 +132,7 @@ def _stat(pid: int) -> list[str] | None:
 
 
 def _has_threads(pid: int) -> bool:
-    """Returns whether threads besides the first are left. Until they end, ports and files stay in use."""
+    """Returns whether a process still has threads besides its main thread. They keep its ports and files open."""
     try:
         return len(os.listdir(PROC / f"{pid}/task")) > 1
     except OSError:
@@ -140,13 +140,16 @@ def _has_threads(pid: int) -> bool:
 
 
 def _ps(pid: int, column: str) -> str:
-    """Returns a column of `ps`; empty if the process is gone, or if there is /proc. Raises ClusterError."""
+    """Returns a column of `ps` for a process. Raises ClusterError.
+
+    Returns an empty string if the process is gone, or if the system has /proc, which makes `ps` unnecessary.
+    """
     if (PROC / "self/stat").exists():
         return ""
     command = ["ps", "-ww", "-o", f"{column}=", "-p", str(pid)]
     for _ in range(PS_ATTEMPTS):
         try:
-            # A new session shields `ps` from Ctrl-C. If the signal kills `ps` before that, the loop retries.
+            # A new session shields `ps` from Ctrl-C. If Ctrl-C kills `ps` before that session begins, the loop retries.
             done = subprocess.run(
                 command, capture_output=True, errors="replace", check=False, start_new_session=True
             )

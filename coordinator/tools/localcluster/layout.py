@@ -60,7 +60,7 @@ class Node:
     http: str
     data_dir: str
     gateways: dict[str, str] = field(default_factory=dict)
-    """The other addresses, keyed like `PORTS`. Gateways added in a release after the node's creation are missing."""
+    """The gateways' addresses, keyed like `PORTS`. A node has only the gateways that existed when it was created."""
 
     @classmethod
     def from_entry(
@@ -163,7 +163,7 @@ def port_of(address: str) -> int:
 def is_free(address: str) -> bool:
     """Returns whether no process listens on an address of this machine."""
     with socket.socket() as probe:
-        # Servers set this too. Without it, connections in TIME_WAIT would count as listening.
+        # Set SO_REUSEADDR, as the servers do. Without it, connections in TIME_WAIT would count as listening.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((HOST, port_of(address)))

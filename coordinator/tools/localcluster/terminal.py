@@ -24,9 +24,12 @@ ROUTINE = re.compile(
 )
 """Matches a log line below the level `warning`, as text or as JSON."""
 FEWER_FILES = re.compile(r'(?=.*the system allows fewer open files).*\ballowed(?:=|": )(\d+)')
-"""Matches a node's warning that it has reduced its connection limits. The group is the limit of open files."""
+"""Matches a node's warning that it has reduced its connection limits. Group 1 is the limit of open files."""
 OPEN_FILES_ENOUGH = 4096
-"""With this limit, a node still accepts 1,500 clients, which is enough for a cluster on one machine."""
+"""The lowest limit on open files at which the warning `FEWER_FILES` is hidden.
+
+With this limit, a node still accepts 1,500 clients, which is enough for a cluster on one machine.
+"""
 
 
 def has_colours() -> bool:
@@ -124,7 +127,7 @@ def instructions(nodes: Sequence[Node], leader: str, *, tls: bool = False) -> st
 
 
 def _export_tls(folder: Path) -> str:
-    """Returns the commands after which coordctl uses TLS in another terminal."""
+    """Returns the shell commands that configure TLS for coordctl in another terminal."""
     from coordinator_common.tls import VARIABLES  # slow to import
 
     files = client_tls(folder)
