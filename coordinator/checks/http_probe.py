@@ -55,7 +55,7 @@ def explain(error: aiohttp.ClientError | ValueError) -> str:
             # Keep only the first line, because the further lines quote the response.
             reason = (error.message.splitlines() or [""])[0].rstrip(":")
             return f"no answer in HTTP: {reason}"
-    return f"no answer in HTTP: {error or type(error).__name__}"
+    return f"no answer in HTTP: {str(error) or type(error).__name__}"
 
 
 def _is_within(host: str, target: HttpTarget) -> bool:
