@@ -20,7 +20,7 @@ def is_missing(state: State, key: bytes) -> bool:
 
 
 def edited_at(state: State, name: str) -> int:
-    """Returns the revision of the last edit of a user's role or policies, or 0 if the user has neither."""
+    """Returns the revision at which a user's Consul role or policies were last edited, or 0 if it has neither."""
     names = (name, *user.roles) if (user := state.accounts.user(name)) else ()
     found = (state.get(TEXTS + each.encode()) for each in names)
     return max((kv.mod_revision for kv in found if kv), default=0)

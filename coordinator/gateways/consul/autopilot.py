@@ -20,7 +20,7 @@ from coordinator.state.results import TxnResult
 
 AUTOPILOT = ROOT + b"autopilot"
 _UNSET_INDEX = 1
-"""The index of the configuration until it is written. No key has this revision."""
+"""The Consul index that is reported while no configuration is stored. No key has this revision."""
 _Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
@@ -37,7 +37,7 @@ class Configuration(Document, rename="pascal"):
     upgrade_version_tag: str = ""
 
     def validate(self) -> None:
-        """Raises ConsulError for a setting that the cluster would not follow."""
+        """Raises ConsulError if a setting is invalid or unsupported."""
         if self.last_contact_threshold < 0:
             raise ConsulError(400, "LastContactThreshold must not be negative")
         if self.cleanup_dead_servers:
@@ -54,7 +54,7 @@ class Configuration(Document, rename="pascal"):
 
 
 class Autopilot:
-    """Serves the endpoints."""
+    """Serves autopilot's configuration, and the health of the members."""
 
     def __init__(self, system: User) -> None:
         self._node = system.node

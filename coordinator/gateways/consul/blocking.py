@@ -144,7 +144,7 @@ class Answer:
         self.changed = changed or self.index
         self.view = view
         self.version: Hashable = hash or (self.changed, view)
-        """Waiting requests are answered when this changes."""
+        """Identifies the answer's content. Waiting requests are woken by an answer with a different version."""
         self.keys = keys
         self.status = status
         self.hash = hash
@@ -152,7 +152,7 @@ class Answer:
         self.content_type = content_type
 
     async def finish(self, user: str) -> web.Response:
-        """Returns a response. The body of a `LongList` or of `Pieces` is completed once for all requests.
+        """Returns a response. The body is encoded once for all requests, unless it is a list too large to cache.
 
         Raises RequestError.
         """
@@ -238,7 +238,7 @@ class Queries:
         self._outdated: dict[str, dict[Query, None]] = {}
         """The queries to evaluate again, by user. Users take turns, and the first user in the dict is next."""
         self._bodies: dict[Query, int] = {}
-        """The sizes of the kept answers, the oldest first."""
+        """The size of each query's cached answer. The oldest answer comes first."""
         self._size_bytes = 0
         system.node.on_accounts_change(self._accounts_changed)
 

@@ -18,7 +18,7 @@ _LOOPBACK = bytes(15) + b"\x01"
 
 
 def is_loopback(host: str) -> bool:
-    """Returns whether an address or a name means the machine on which it is used."""
+    """Returns whether `host` is a loopback address, an unspecified address such as 0.0.0.0, or a localhost name."""
     packed = pack_address(host.partition("%")[0]).removeprefix(_MAPPED)
     if not packed:
         return f".{host.lower().rstrip('.')}".endswith(".localhost")
@@ -55,7 +55,7 @@ class Proxies:
 
 
 def _parse(text: str) -> _Address:
-    """Reads an address, to which some proxies add the port."""
+    """Parses an IP address, and ignores the port that some proxies append. Raises ConsulError."""
     host = text
     if text.startswith("["):
         host = text[1:].partition("]")[0]

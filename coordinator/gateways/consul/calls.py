@@ -42,7 +42,7 @@ NUMBER_MAX = (1 << 64) - 1
 _HOW_TO_ASK = frozenset(
     ("index", "hash", "wait", "token", "stale", "max_stale", "consistent", "pretty")
 )
-"""Parameters that don't change what a query finds."""
+"""The query parameters that don't affect a query's result, and so are not part of its cache key."""
 BOOLEANS = dict.fromkeys(("", "1", "t", "T", "true", "TRUE", "True"), True) | dict.fromkeys(
     ("0", "f", "F", "false", "FALSE", "False"), False
 )
@@ -59,7 +59,7 @@ class Frame:
 
 
 class Call:
-    """One request. Its methods raise RequestError."""
+    """One request to Consul's API. The methods raise RequestError."""
 
     def __init__(self, frame: Frame, request: web.Request, caller: Caller, rest: str) -> None:
         """`rest` is the part of the path that matches the route's `*`, still percent-encoded."""
@@ -115,7 +115,7 @@ class Call:
 
     @property
     def deadline(self) -> float:
-        """The deadline of a read or write that begins now. As in Consul, it may wait a while for a leader."""
+        """The deadline of a read or write that begins now. As in Consul, a request may wait for a leader."""
         deadline = self.node.timing.deadline()
         return (
             deadline
@@ -165,7 +165,7 @@ class Call:
         )
 
     async def document(self, kind: type[DocumentT]) -> DocumentT:
-        """Returns the JSON in the body; see `documents.py`. Anonymous clients are refused before it is read."""
+        """Returns the JSON in the body; see `documents.py`. Refuses anonymous clients before reading the body."""
         self.node.require_user()
         return decode(kind, await self.body())
 
@@ -264,7 +264,7 @@ class Call:
     async def _change(
         self, identity: Identity, wait_s: float, stale_wait: StaleWait
     ) -> Answer | None:
-        """See `Queries.change`. A client that allows stale answers gets one as soon as this member becomes stale."""
+        """Calls `Queries.change`. If the client allows stale answers, returns None as soon as this member is stale."""
         try:
             with self._frame.site.waiting(self.caller, stale_wait=stale_wait):
                 return await self._frame.queries.change(identity, wait_s)
@@ -281,7 +281,7 @@ class Call:
         return await Answer(document).finish(self.node.user)
 
     async def respond(self, answer: Answer, index_min: int = 0) -> web.Response:
-        """Returns an answer at once, with the headers of a query."""
+        """Returns the response for an answer without blocking, and adds Consul's query headers, such as the index."""
         response = await answer.finish(self.node.user)
         if answer.hash:
             headers = {"X-Consul-ContentHash": answer.hash}
@@ -317,7 +317,7 @@ def lag_s_max_of(parameters: Mapping[str, str]) -> float:
 
 
 def reply(document: object = None, status: int = 200) -> web.Response:
-    """Returns the response with a document; see `encoded`."""
+    """Returns a response whose body is `document` as JSON; see `encoded`."""
     body = encoded(document)
     return web.Response(body=body, status=status, content_type="application/json" if body else None)
 

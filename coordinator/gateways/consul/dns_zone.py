@@ -7,7 +7,7 @@ _<query>._tcp.query[.<datacenter>[.dc]]
 <node>.node[.<datacenter>[.dc]]
 <hex>.addr[.<datacenter>[.dc]]
 
-As in our own domain, `instances` may take the place of `service`.
+As in the domain of `dns_domain`, `instances` may take the place of `service`.
 
 Reverse lookups of the addresses that Consul's clients have registered return these names.
 """
@@ -76,7 +76,7 @@ QUERIED_INSTANCES_MAX = 10_000
 
 
 def add_zone(host: Host) -> None:
-    """Makes the node answer for `dns_consul_domain`."""
+    """Adds the DNS zone for `dns_consul_domain` to the node, unless that setting is empty."""
     own, zones = host.settings.of(DnsSettings), host.shared(Zones)
     if own.dns_consul_domain:
         zones.first = ConsulZone(
@@ -105,7 +105,7 @@ class Wishes(NamedTuple):
 
 
 class ConsulZone(Zone):
-    """Answers queries about Consul's domain, and passes all others on."""
+    """Answers queries about Consul's domain, and passes all other queries to the zone `others`."""
 
     def __init__(
         self,
@@ -279,7 +279,7 @@ class ConsulZone(Zone):
             chosen = choose(found or ())
             return [each for each in chosen if each.state.status != "warning"] if strict else chosen
 
-        # Consul says NXDOMAIN if no instance is healthy.
+        # Return None if no instance is usable, so that the answer is NXDOMAIN, as in Consul.
         return found and (self._chosen.get(key, revision, usable) or None)
 
     def _of_instances(

@@ -24,7 +24,7 @@ LIST_SIZE_BYTES_MAX = 128 * 1024 * 1024
 ENTRY_OVERHEAD_BYTES = 256
 """The size that `LongList` assumes for an entry in addition to its key and value.
 
-The real overhead is smaller, but encoding an entry takes about as long as this much JSON.
+The real overhead is smaller, but encoding an entry takes about as long as encoding this many bytes of JSON.
 """
 
 
@@ -41,7 +41,7 @@ class Entry(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only=True, g
 
 
 class Entries:
-    """Converts between the entries and the cluster's keys."""
+    """Converts between Consul's entries and the cluster's keys."""
 
     def __init__(self, call: Call) -> None:
         self.prefix = call.settings.consul_prefix.encode()
@@ -68,7 +68,7 @@ class Entries:
         )
 
     def list_of(self, kvs: Sequence[KeyValue]) -> LongList:
-        """Returns the document for many keys. Raises ConsulError if it is too large."""
+        """Returns keys as a list of entries for a reply. Raises ConsulError if the reply would be too large."""
         return LongList(kvs, self.entry_of, checked_size(kvs))
 
 
@@ -83,7 +83,7 @@ def checked_size(kvs: Sequence[KeyValue]) -> int:
 
 
 def read(state: State, query: Range) -> RangeResult:
-    """Reads current keys."""
+    """Reads a range of keys at the current revision."""
     found = state.range(query, counted=not query.delimiter)
     assert isinstance(found, RangeResult), "only reads of old revisions fail"
     return found

@@ -34,7 +34,7 @@ _STATUS_OF_REASON = {"LIMIT_EXCEEDED": 413, "TOO_SLOW": 408, "NOT_SET_UP": 403}
 
 
 class ConsulError(RequestError):
-    """An error that is sent exactly as it is."""
+    """An error whose HTTP status, text and headers are sent to the client without translation."""
 
     def __init__(self, code: int, text: str, headers: dict[str, str] | None = None) -> None:
         super().__init__(Status.UNKNOWN, "PERMISSION_DENIED" if code == 403 else "CONSUL", text)

@@ -28,7 +28,7 @@ EVENTS_MAX = 256
 SIZE_BYTES_MAX = 512
 """The maximum total size of an event's name, payload and filters. This limit and EVENTS_MAX are the same in Consul."""
 REMOTE_EXECUTION = "_rexec"
-"""The event of `consul exec`."""
+"""The name of the event that `consul exec` fires."""
 
 
 class Event(msgspec.Struct, rename="pascal", frozen=True):
@@ -106,7 +106,7 @@ def selects(
 
 
 def _validate(name: str, node: str, service: str, tag: str) -> None:
-    """Raises ConsulError for an event that would not do what its sender expects."""
+    """Raises ConsulError if an event has invalid filters, or asks for remote execution."""
     if name == REMOTE_EXECUTION:
         remedy = "fire an event of your own, and give the agents a watch with a handler for it"
         raise ConsulError(501, f"Remote execution is not supported: {remedy}")
@@ -128,7 +128,8 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _document_of(event: Event, revision: int) -> dict[str, object]:
-    # Clients find the last event that they saw by its index, which they compute from the two halves of the id.
+    # Clients find the last event that they saw by its index, which they compute as the XOR of the two halves of its id.
+    # So choose the halves such that their XOR is the revision.
     salt = event.salt % (1 << 64)
     return {
         "ID": str(uuid.UUID(int=salt << 64 | salt ^ revision)),

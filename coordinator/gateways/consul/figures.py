@@ -17,7 +17,7 @@ _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 def metrics_reply(request: web.Request, figures: Iterable[Figure]) -> web.Response:
-    """Returns the figures as JSON, or for Prometheus if the request asks for that."""
+    """Returns the metrics as JSON, or in Prometheus's text format if the request asks for that."""
     accepted = request.headers.get("Accept", "")
     scraped = "application/openmetrics-text" in accepted or "version=0.0.4" in accepted
     if scraped or request.query.get("format") == "prometheus":

@@ -1,4 +1,4 @@
-"""Consul's HTTP API at an address of its own: finds the endpoint and the user of each request."""
+"""Serves Consul's HTTP API at `consul_address`, and finds the endpoint and the user of each request."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ class Router:
         return indented(request, await administration.serve(route, call))
 
     def _find(self, path: str) -> tuple[dict[str, Route], str]:
-        """Returns the routes of the longest pattern that fits a path, and what its `*` stands for."""
+        """Returns the routes of the longest pattern that matches a path, and the text that its `*` matches."""
         if path in self._routes and not path.endswith("*"):
             return self._routes[path], ""
         parts = path.split("/", self._depth)

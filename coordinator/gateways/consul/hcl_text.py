@@ -1,4 +1,7 @@
-"""Reads HCL 1, the language of Consul's files. python-hcl2 reads only its successor, which has no quoted names."""
+"""Parses HCL 1, the language of Consul's files.
+
+The library python-hcl2 can't be used: it parses only HCL 2, which does not allow quoted attribute names.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,8 @@ class _Tokens:
         elif token.type in ("RIGHTBRACKET", "RIGHTBRACE"):
             del self._open[-1:]
         elif token.type == "BOOL":
-            # The library also takes the beginning of a name such as `true_client_ip` for a boolean.
+            # The library mistakes the start of a name such as `true_client_ip` for a boolean, so turn such a token into
+            # an identifier.
             if rest := _WORD.match(self._text, self._lexer.lex.lexpos):
                 token.type, token.value = "IDENTIFIER", self._text[token.lexpos : rest.end()]
                 self._lexer.lex.lexpos = rest.end()

@@ -49,7 +49,7 @@ class Holders:
         if session is None or stored is None:
             return until_expiry_s
         record = record_in(stored)
-        # A check can end the session at any moment.
+        # A session that depends on a health check can end at any moment, even before its TTL is over.
         checked = (
             HOSTED in session.metadata
             or record.service_checks

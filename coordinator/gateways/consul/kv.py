@@ -64,7 +64,7 @@ async def get(call: Call) -> web.Response:
 
 
 class _Listing:
-    """The keys with a prefix, as far as the caller may read them."""
+    """Lists the keys that have a prefix and that the caller may read."""
 
     def __init__(self, call: Call, entries: Entries, selector: Selector) -> None:
         call.node.require_user()
@@ -111,7 +111,7 @@ class _Listing:
         return self._call.node.rights.within(Access.READ, selector)
 
     def _all(self, parts: tuple[Selector, ...]) -> list[KeyValue] | None:
-        """Returns the keys; None if there are too many."""
+        """Returns all keys in the ranges `parts`, or None if there are more than LIST_LENGTH_MAX."""
         state = self._call.node.state
         if sum(read(state, Range(part, count_only=True)).count for part in parts) > LIST_LENGTH_MAX:
             return None
@@ -123,7 +123,7 @@ class _Listing:
         index = max(deleted, max(map(_mod_revision, kvs), default=0))
         if not index:
             # As in Consul, a write of any entry ends the wait for a prefix that was never used. Spring waits for its
-            # prefixes one after the other, and would otherwise notice a change of a later one minutes late.
+            # prefixes one after the other, and would otherwise notice a change below a later prefix only after minutes.
             index, parts = state.revision, self._readable(with_prefix(self._entries.prefix))
         status, holders = (
             404 if document is None else 200,
@@ -171,7 +171,7 @@ async def _run(call: Call, step: EntryPut | EntryDelete) -> Problem | None:
 
 
 def _name(call: Call, *, prefix: bool = False) -> bytes:
-    """Returns the name of the entry in the path, or a prefix of names."""
+    """Returns the entry name in the request's path. With `prefix`, the name may be empty. Raises ConsulError."""
     name = call.name_bytes
     if not (name or prefix):
         raise ConsulError(400, "Missing key name")

@@ -44,7 +44,7 @@ def _wishes_of(call: Call) -> Wishes:
 
 
 class RelayedDns:
-    """Serves the endpoint; `host_protocol.DNS` describes it."""
+    """Answers the DNS queries that agents relay. `host_protocol.DNS` describes the endpoint."""
 
     def __init__(self, host: Host) -> None:
         own = host.settings.of(DnsSettings)

@@ -62,7 +62,7 @@ log = structlog.get_logger()
 
 
 class Restores:
-    """Serves the endpoint."""
+    """Serves `PUT snapshot`, with at most one restore at a time on this node."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -192,7 +192,7 @@ class Restores:
 
 
 async def _restore_page(call: Call, encoded: bytes, slicer: TimeSlicer) -> None:
-    """Makes a range equal to a page, except for the keys that sessions hold."""
+    """Writes and deletes keys so that a range matches the encoded `Page`. Keys that belong to sessions are skipped."""
     page, after = msgspec.msgpack.decode(encoded, type=Page), b""
     while True:
         query = Range(page.keys, limit=PAGE_KEYS_MAX, start_after=after)

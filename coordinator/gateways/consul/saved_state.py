@@ -52,7 +52,7 @@ class Page(msgspec.Struct, array_like=True):
 
 
 class SavedInstance(msgspec.Struct, array_like=True):
-    """A service, or the record of its node."""
+    """A service instance or a node's record, as the snapshot contains it."""
 
     service: str
     id: str
@@ -151,7 +151,11 @@ def _keys_in(state: StateMachine, keys: Selector) -> Iterable[KeyValue]:
 
 
 def _pages(state: StateMachine, keys: Selector) -> Iterator[Page]:
-    """Yields pages that cover a range without a gap. Keys that would be deleted with their session are omitted."""
+    """Yields pages that cover a range without a gap.
+
+    The pages show the keys as if all sessions had ended: locks are released, and keys that would be deleted with their
+    session are omitted.
+    """
     low, size, entries = keys.key, 0, dict[bytes, tuple[bytes, int]]()
     for kv in _keys_in(state, keys):
         if kv.session and (

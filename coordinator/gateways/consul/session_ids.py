@@ -1,4 +1,4 @@
-"""The UUIDs under which Consul's clients know the cluster's sessions: the id, followed by a hash of it."""
+"""Converts between session ids and the UUIDs that Consul's clients see. A UUID is the id followed by its hash."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def uuid_of(session: int) -> str:
 
 
 def session_in(text: str) -> int:
-    """Returns the session id in a UUID. Returns 0 for an empty text, and UNKNOWN for an invalid UUID."""
+    """Returns the session id in a UUID. Returns 0 for an empty text, and UNKNOWN unless `uuid_of` made the text."""
     if not text:
         return 0
     session = uuid.UUID(text).int >> 64 if UUID.fullmatch(text) else 0

@@ -42,7 +42,7 @@ LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
 """A `LockDelay` below this number is read as seconds instead of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
-"""The size that `LongList` assumes for each session: encoding a session takes about as long as this much JSON."""
+"""The size that `LongList` assumes for each session: it reflects the encoding time, not the real size."""
 AT_ONCE_MAX = 1_000
 """The maximum number of sessions that a listing filters without yielding to the event loop."""
 
@@ -66,7 +66,7 @@ class NewSession(Document):
 
 
 class Sessions:
-    """Serves the endpoints."""
+    """Serves the endpoints `session/…`."""
 
     def __init__(self, system: User) -> None:
         """Reads the sessions' records as `system`, because ordinary users have no rights to those keys."""
@@ -99,7 +99,7 @@ class Sessions:
         return reply({"ID": uuid_of(id)})
 
     async def _require_node(self, call: Call, name: str) -> None:
-        """Raises ConsulError for an unknown node, whose failure could never end a session."""
+        """Raises ConsulError if a node is unknown, because a session could not end when such a node fails."""
         await call.read(catalog=True)
         members = (member.peer.name.lower() for member in call.node.members())
         if name not in members and not self._system.catalog.on_node(name):
@@ -128,7 +128,8 @@ class Sessions:
         return self._node.state.get(record_key(id))
 
     async def info(self, call: Call) -> web.Response:
-        # Every user who knows the id may ask: that is how the contenders for a lock find its holder.
+        # Any user who knows a session's id may read the session, because that is how the contenders for a lock find its
+        # holder.
         selector = Selector(record_key(_named_session(call)))
         return await call.query(
             lambda: self._answer(selector, [*map(_found, self._records(selector))])
@@ -207,7 +208,7 @@ def _named_session(call: Call) -> int:
 
 
 def _ttl_ms(call: Call, text: str) -> int:
-    """Returns the TTL of the cluster's session."""
+    """Converts the TTL that a client has requested to the TTL of the cluster's session. Raises ConsulError."""
     try:
         ttl = parse_duration(text or "0")
     except ValueError as error:

@@ -64,7 +64,7 @@ async def transfer_leader(call: Call) -> web.Response:
 
 
 def _named(call: Call) -> int:
-    """Returns the member with the `id` or the `address` of a request. Raises ConsulError."""
+    """Returns the id of the member that the parameter `id` or `address` names. Raises ConsulError."""
     for member in call.node.members():
         if (
             call.text("id") == server_id(member.peer.id)
@@ -81,7 +81,7 @@ def server_id(member: int) -> str:
 
 
 async def keyring(call: Call) -> web.Response:
-    """Answers as Consul does without gossip encryption."""
+    """Fails with the error that Consul returns when gossip encryption is off."""
     call.node.require_user()
     what = "Keyring is empty" if call.request.method == "GET" else "No keyring to modify"
     why = "there is no gossip; nodes and agents use TLS"

@@ -1,4 +1,4 @@
-"""The parts of Consul's API that have no counterpart here. Each answer says what to use instead."""
+"""The parts of Consul's API that have no counterpart here. The errors name an alternative if one exists."""
 
 from __future__ import annotations
 

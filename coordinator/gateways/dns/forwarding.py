@@ -110,7 +110,7 @@ def is_reply(answer: bytes, packet: bytes, query: Query) -> bool:
     if not flags & QR:
         return False
     if questions == 0:
-        # Some resolvers send errors without the question.
+        # Accept a bare header with an error code, because some resolvers omit the question from errors.
         return len(answer) == HEADER.size and flags & 0xF != 0
     repeated = answer[QUESTION_AT : QUESTION_AT + len(query.question)]
     return questions == 1 and repeated.lower() == query.question.lower()

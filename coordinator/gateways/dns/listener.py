@@ -53,7 +53,7 @@ class Listener:
         return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._connected)
 
     async def drain(self, grace_s: float) -> None:
-        """Takes no more queries, and answers the remaining ones within the grace period."""
+        """Stops accepting queries, waits up to `grace_s` for those in progress, and then closes all connections."""
         self._stopping = True
         if self._busy:
             await asyncio.wait(set(self._busy), timeout=max(0.0, grace_s))

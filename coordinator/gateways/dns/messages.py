@@ -56,7 +56,7 @@ class Answer:
     more: bool = False
     """Whether there are more records than in `records`."""
     hosts: tuple[str, ...] = ()
-    """Host names whose addresses are the answer, and have to be looked up first."""
+    """The host names that must still be resolved. Their addresses become the records of the answer."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ import struct
 from dataclasses import dataclass
 
 QUERY_SIZE_BYTES_MAX = 1024
-"""The largest query. A name has at most 255 bytes; options and padding take a few hundred."""
+"""The maximum size of a query: a name has at most 255 bytes, and options and padding take a few hundred more."""
 UDP_SIZE_BYTES_PLAIN = 512
-"""The largest datagram for a client that does not announce more (RFC 1035)."""
+"""The maximum size of a UDP answer, unless the client announces a larger size (RFC 1035)."""
 NAME_SIZE_BYTES_MAX = 255
 
 HEADER = struct.Struct(">6H")

@@ -1,4 +1,4 @@
-"""The DNS protocol without sockets and clocks: returns the reply to a packet."""
+"""Computes the reply to a DNS packet. This module does no I/O and reads no clock."""
 
 from __future__ import annotations
 

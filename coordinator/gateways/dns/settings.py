@@ -35,7 +35,7 @@ def _check_forwarder(name: str, forwarder: str) -> None:
 
 
 def check_domain(name: str, domain: str) -> None:
-    """Raises ConfigError unless the value of a setting can be the domain of services."""
+    """Raises ConfigError unless `domain`, the value of the setting `name`, is a valid domain for services."""
     labels = domain.lower().removesuffix(".").split(".")
     if len(domain) > DOMAIN_LENGTH_MAX or not all(map(LABEL_PATTERN.fullmatch, labels)):
         raise ConfigError(
@@ -109,7 +109,8 @@ class DnsSettings(Section):
     )
     dns_tcp_idle_ms: int = timing(
         10_000,
-        "A DNS connection over TCP is closed after this time without data in either direction.",
+        "A DNS connection over TCP is closed if the client takes longer than this to send its next query, or to read "
+        "an answer.",
         internal=True,
     )
     dns_forward_ms: int = timing(

@@ -1,4 +1,4 @@
-"""The zone: answers queries about the domain from the catalog.
+"""Answers DNS queries about the services' domain from the catalog.
 
 Answers come from this node's applied state, and only contain usable endpoints. The records of a service are encoded
 once for each revision of the service. For a very large service, each query instead encodes only that client's subset of
@@ -123,7 +123,7 @@ class Zone:
         self._variant: Hashable = None
         """A part of each cache key.
 
-        Copies of a zone share the caches, so a copy whose records differ must change it.
+        Copies of a zone share the caches, so a copy whose records differ must have another variant.
         """
         self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
         self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
@@ -138,7 +138,7 @@ class Zone:
 
     @property
     def ready(self) -> bool:
-        """Whether the services are known yet."""
+        """Whether the catalog has been loaded, so that queries can be answered."""
         return self._catalog.ready
 
     @property
@@ -252,7 +252,7 @@ class Zone:
         return Answer(NOERROR, found if query.type == PTR else ())
 
     def _names_at(self, packed: bytes) -> list[bytes]:
-        """Returns the encoded names to which an address points."""
+        """Returns the encoded names that a reverse lookup of an IP address finds."""
         return [self.name_of(each.service) for each in self._catalog.at(packed)[:INSTANCES_MAX]]
 
     def name_of(self, service: str) -> bytes:
@@ -381,7 +381,7 @@ def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
     found = choose(every)
     if type not in _ADDRESS_SIZES:
         return found
-    # Instances with host names are only used if there are no addresses, as they have to be looked up.
+    # Instances with host names need a lookup, so use them only if no instance has an IP address.
     if not any(i.packed for i in found):
         return found
     return [i for i in found if len(i.packed) == _ADDRESS_SIZES[type]]

@@ -44,5 +44,5 @@ def _member_addresses(node: Node) -> Sequence[bytes]:
         if member.client_address
     )
     packed = dict.fromkeys(map(pack_address, hosts))
-    # Clients can't connect to 0.0.0.0 or ::.
+    # Leave out host names, and the addresses 0.0.0.0 and ::, to which clients can't connect.
     return [address for address in packed if any(address)]

@@ -105,7 +105,7 @@ class _Level:
 
     def __init__(self) -> None:
         self.elements: list[tuple[bytes, bytes | int]] = []
-        """Keys, each with its value or the page below it."""
+        """The keys of the page, each with its value (in a leaf) or the number of its child page (in a branch)."""
         self.size = _HEADER.size
 
 
@@ -141,7 +141,7 @@ class _Tree:
         level.size += size
 
     def _close(self, height: int) -> None:
-        """Writes the page of a level, adds it to the level above, and begins another one."""
+        """Writes the page of a level, adds it to the level above, and starts a new page."""
         first, _ = self._levels[height].elements[0]
         page = self._write(height)
         self._levels[height] = _Level()

@@ -138,7 +138,7 @@ def address_of(urls: Iterable[str]) -> str:
 
 
 def name_of(address: str) -> str:
-    """Returns the name for a member that is added without one: its address, with dashes for invalid characters."""
+    """Derives a member's name from its address, such as `m-10-0-0-1-2380`, because etcd's request has no name."""
     letters = (letter if letter.isascii() and letter.isalnum() else "-" for letter in address)
     name = f"m-{''.join(letters)}"[-NAME_LENGTH_MAX:].lstrip("-")
     check_name(name)

@@ -40,7 +40,7 @@ TTL_S = 60
 """The TTL of the lease that is granted to a caller that passes no lease. The server does not renew that lease."""
 
 CLEANUP_S = 5.0
-"""How long to try to delete the key of a caller that has disconnected. After that, it remains until its lease ends."""
+"""How long to try to delete the key of a caller that has disconnected. If that fails, the key ends with its lease."""
 
 _cleanups: set[asyncio.Task[None]] = set()
 """References to background tasks, which would be garbage collected otherwise."""

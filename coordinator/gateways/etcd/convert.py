@@ -53,7 +53,7 @@ _TARGETS = {
 
 
 def selector(key: bytes, range_end: bytes) -> Selector:
-    """Returns the range from a key to a `range_end`."""
+    """Converts etcd's `key` and `range_end` to a `Selector`."""
     if not range_end:
         return Selector(key)
     return Selector(key, b"" if range_end == FROM_KEY else range_end)
@@ -69,12 +69,13 @@ def sole_key(request: pb.RangeRequest) -> bytes | None:
 
 
 def range_query(request: pb.RangeRequest, oldest_revision: int = 0) -> Range:
-    """Returns the query of a range. If its revision is older than `oldest_revision`, running the query fails."""
+    """Converts a range request to a query. If its revision is older than `oldest_revision`, running the query fails."""
     if not request.key:
         raise errors.empty_key()
     compacted = 0 < request.revision < oldest_revision
     descending = request.sort_order == pb.RangeRequest.DESCEND
-    # The default is ascending order of the key. Another `sort_target` sorts even without a `sort_order`.
+    # The default is ascending order of the key. Any other `sort_target` applies even if the request has no
+    # `sort_order`.
     sorts = request.sort_order != pb.RangeRequest.NONE
     return Range(
         selector=selector(request.key, request.range_end),

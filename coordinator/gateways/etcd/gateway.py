@@ -56,7 +56,7 @@ class EtcdGateway:
         self.handled = self._interceptor.handled
 
     def services(self, node: UserNode) -> tuple[Service, ...]:
-        """Returns the services for one user, for a gRPC server and the JSON gateway."""
+        """Returns the services that run with one user's rights. The gRPC server and the JSON gateway both use them."""
         return tuple(
             self._interceptor.wrap(service.service())
             for service in (

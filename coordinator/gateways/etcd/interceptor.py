@@ -38,7 +38,7 @@ def waits_while_stale(call: Call) -> bool:
 
 
 def translate_refusal(error: RequestError, call: Call) -> RequestError:
-    """Returns etcd's error for a call that the host refuses or ends."""
+    """Returns etcd's error for a call that the gateway's `Host` refuses or ends."""
     if not isinstance(error, NotCurrent):
         return errors.translate(error)
     # Clients report "no leader" to the application. After "request timed out", they continue on another endpoint.

@@ -152,7 +152,7 @@ class ObjectSplitter:
             if not self._depth:
                 del buffer[: self._seen]
                 self._seen = 0
-            # An escape may continue in the next piece.
+            # Wait for more data if the buffer is used up, or ends in the middle of an escape sequence.
             if self._seen == len(buffer) or (self._in_text and buffer[self._seen] == ord("\\")):
                 break
             self._seen += 1

@@ -98,7 +98,7 @@ PATHS: dict[str, dict[str, tuple[str, ...]]] = {
         "Resign": ("election/resign",),
     },
 }
-"""The paths of each method, without prefix."""
+"""The URL paths of each gRPC method, by service. Each path is served below each of the PREFIXES."""
 
 LARGE_REPLY_BYTES = 128 * KIB
 """Replies of at least this size are converted to JSON on another thread, so that they delay the event loop less."""

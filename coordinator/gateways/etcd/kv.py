@@ -46,7 +46,7 @@ from coordinator_common.sizes import size_text
 
 
 class KVService:
-    """Reads and writes of keys."""
+    """Serves reads and writes of keys."""
 
     def __init__(self, node: Node, whole_ranges: WholeRanges) -> None:
         self._node = node
@@ -264,7 +264,7 @@ def _writes(request: pb.TxnRequest) -> bool:
 
 
 def _serializable(request: pb.TxnRequest) -> bool:
-    """Returns whether a transaction only has serializable ranges, and at least one."""
+    """Returns whether a transaction has at least one operation, and all its operations are serializable reads."""
     ops = [*request.success, *request.failure]
     return bool(ops) and all(
         op.WhichOneof("request") == "request_range" and op.request_range.serializable for op in ops

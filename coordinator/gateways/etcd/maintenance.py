@@ -59,7 +59,7 @@ def alarm_name(alarm: Alarm) -> str:
 
 
 class MaintenanceService:
-    """The methods for operators."""
+    """Serves the maintenance calls with which operators inspect and manage a member."""
 
     def __init__(self, node: UserNode) -> None:
         self._node = node
@@ -221,7 +221,7 @@ class MaintenanceService:
         return pb.MoveLeaderResponse(header=render.header(node))
 
     async def downgrade(self, call: Call, request: pb.DowngradeRequest) -> pb.DowngradeResponse:
-        """Refuses: the version of etcd's API can't be changed."""
+        """Refuses every request, because the version of etcd's API can't be changed."""
         if request.action == pb.DowngradeRequest.CANCEL:
             raise EtcdError(Status.FAILED_PRECONDITION, "no inflight downgrade job")
         raise EtcdError(Status.INVALID_ARGUMENT, "invalid downgrade target version")
@@ -237,7 +237,8 @@ async def hash_keys(node: Node, revision: int) -> tuple[int, int]:
         revision = state.revision
     if revision > state.revision:
         raise errors.future_revision()
-    # Starts from the hash of the present keys, and subtracts all later changes, including those made meanwhile.
+    # Starts from the hash of the present keys, and subtracts all later changes, including changes that are applied
+    # while this loop pauses.
     changed, at, slicer = 0, revision, TimeSlicer(node.user)
     while at < state.revision:
         batches = state.batches(at + 1, BATCHES)

@@ -138,7 +138,7 @@ async def _read(
             if not reply.add(page):
                 break
     else:
-        # Limits apply after sorting and filtering, so all keys are read. They are not copied.
+        # Limits apply after sorting and filtering, so read all keys. The list holds only references to them.
         kvs: list[KeyValue] = []
         async for page in _pages(node, query, revision, count, slicer):
             kvs += (kv for kv in page if passes(kv, query))
@@ -170,7 +170,7 @@ class _Reply:
 
 
 async def _arranged(kvs: list[KeyValue], query: Range, slicer: TimeSlicer) -> list[KeyValue]:
-    """Returns keys in the order of a range, up to its limit. Many keys are sorted in runs, which are then merged."""
+    """Sorts keys as the query requests, and applies its limit. A long list is sorted in runs, which are then merged."""
     limit = query.limit or len(kvs)
     if len(kvs) <= RUN_KEYS or not sorts(query):
         arrange(kvs, query)

@@ -45,21 +45,21 @@ def _encoded_header(cluster_id: int, member_id: int, term: int, revision: int) -
 
 
 def encoded_put(result: PutResult, header: bytes) -> EncodedMessage:
-    """Returns the message of a put, with its encoded header."""
+    """Returns the encoded response to a put. `header` comes from `encoded_header`."""
     if result.prev is None:
         return EncodedMessage(header)
     return EncodedMessage(header + field(2, key_value(result.prev).SerializeToString()))
 
 
 def encoded_key(kv: KeyValue | None, header: bytes) -> EncodedMessage:
-    """Returns the message of a range of one key, with its encoded header."""
+    """Returns the encoded response to a read of a single key. `header` comes from `encoded_header`."""
     if kv is None:
         return EncodedMessage(header)
     return EncodedMessage(header + field(2, key_value(kv).SerializeToString()) + _ONE)
 
 
 def key_value(kv: KeyValue) -> mvcc_pb2.KeyValue:
-    """Returns the message of a key."""
+    """Converts a stored key to etcd's `KeyValue` message."""
     return mvcc_pb2.KeyValue(
         key=kv.key,
         create_revision=kv.create_revision,
@@ -71,26 +71,26 @@ def key_value(kv: KeyValue) -> mvcc_pb2.KeyValue:
 
 
 def range_response(result: RangeResult) -> pb.RangeResponse:
-    """Returns the message of a range, without header."""
+    """Returns the response to a range request, without its header."""
     return pb.RangeResponse(
         kvs=[key_value(kv) for kv in result.kvs], more=result.more, count=result.count
     )
 
 
 def put_response(result: PutResult) -> pb.PutResponse:
-    """Returns the message of a put, without header."""
+    """Returns the response to a put, without its header."""
     return pb.PutResponse(prev_kv=None if result.prev is None else key_value(result.prev))
 
 
 def delete_response(result: DeleteResult) -> pb.DeleteRangeResponse:
-    """Returns the message of a delete, without header."""
+    """Returns the response to a delete, without its header."""
     return pb.DeleteRangeResponse(
         deleted=result.deleted, prev_kvs=[key_value(kv) for kv in result.prevs]
     )
 
 
 def event(event: Event, revision: int, prev_kv: bool) -> mvcc_pb2.Event:
-    """Returns the message of an event of `revision`."""
+    """Converts an event that happened at `revision` to etcd's `Event` message."""
     prev = key_value(event.prev) if prev_kv and event.prev is not None else None
     if event.kv is not None:
         return mvcc_pb2.Event(type=mvcc_pb2.Event.PUT, kv=key_value(event.kv), prev_kv=prev)
@@ -112,8 +112,8 @@ class TxnResponses:
         self._written = False
 
     def txn(self, request: pb.TxnRequest, result: TxnResult) -> pb.TxnResponse:
-        """Returns the message of a transaction, without header."""
-        # If there is a write, the store was at the previous revision before it.
+        """Returns the response to a transaction, without its header."""
+        # If the transaction has written, the operations before its first write saw the previous revision.
         self._before = self._revision - 1 if _wrote(result) else self._revision
         return self._txn(request, result)
 

@@ -63,7 +63,8 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
         try:
             result, _ = await ranges.read(node, query, left)
         except RequestError:
-            # The revision was compacted meanwhile. The transaction has run, so it must not fail.
+            # The revision was compacted meanwhile. Leave the range truncated: the transaction has already run, so the
+            # call must not fail.
             continue
         if len(result.kvs) > len(found.kvs):
             slicer = TimeSlicer(node.user)

@@ -84,8 +84,8 @@ class _StreamHandler:
         self._options: dict[int, _WatchOptions] = {}
         self._next_id = 0
         self._progress_requested = False
-        # This lock is held from taking events from the watches until all of them are sent. So whoever holds it knows
-        # that all events taken so far have been sent.
+        # A task holds this lock while it takes events from the watches and sends them. So a task that acquires the lock
+        # knows that all events taken so far have been sent.
         self._writing = asyncio.Lock()
 
     def close(self) -> None:
@@ -321,7 +321,7 @@ def encode(matched: MatchedBatch, prev_kv: bool) -> bytes:
 
 
 def fragments(matched: MatchedBatch, prev_kv: bool) -> Iterator[bytes]:
-    """Yields the encoded events of a batch in parts of about EVENTS_SIZE_BYTES_MAX, at least one."""
+    """Yields the encoded events of a batch in one or more parts of about EVENTS_SIZE_BYTES_MAX."""
     part: list[bytes] = []
     size = 0
     for event in matched.events:

@@ -68,8 +68,8 @@ class WholeRanges:
         """Returns the ranges that are closest to their limits, or have exceeded them."""
         if found := _fullest(self._measured(self._ranges)):
             return found
-        # Assume that a client reads all keys. Its read may have gone to another member, or come before this member
-        # started.
+        # No known range is near its limit, so assume that some client reads all keys. Its read may have gone to another
+        # member, or come before this member started.
         everything = _fullest(self._measured({(ALL, "read")})) if self._has_clients() else []
         return [replace(each, assumed=True) for each in everything]
 

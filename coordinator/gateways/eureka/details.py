@@ -18,9 +18,9 @@ INTERFACE = "eureka"
 TEXT_SIZE_MAX = 2_048
 DATA_CENTER_PAIRS_MAX = 64
 RENEWAL_S, DURATION_S = 30, 90
-"""Eureka's defaults for a lease."""
+"""Eureka's default interval between heartbeats, and its default duration of a lease."""
 
-# Java's clients refuse a whole reply if one number does not fit into its type.
+# Numbers are bounded because Java clients reject a whole reply if one number does not fit into its type.
 Int = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 Long = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 PortNumber = Annotated[int, Meta(ge=0, le=65_535)]

@@ -60,7 +60,7 @@ from coordinator_common import service_rules as rules
 from coordinator_common.check_definitions import InvalidCheck, parse_check
 
 PROBE = "eureka"
-"""The name of the health check."""
+"""The name of the health check that probes an instance's `healthCheckUrl`."""
 PROBE_STATUS = "200-499"
 """The HTTP statuses that pass a probe. 4xx passes because clients announce a URL even if they don't serve it."""
 
@@ -170,7 +170,7 @@ async def register(
 def _overridden(
     node: Node, stored: _Stored, definition: bytes, report: Report
 ) -> InstanceState | None:
-    """Returns the state for a program that registers again after its lease ended, if it keeps an override."""
+    """Returns the state for a program that registers again after its lease ended, or None if it keeps no override."""
     run = presumed_run(node, stored.keys, definition)
     if run is None or run.state is None or not (before := standing_of(run.state)).override:
         return None

@@ -27,7 +27,7 @@ class RecentChange(NamedTuple):
     time_ms: int
     revision: int
     created: bool
-    """Whether the change was the instance's first registration."""
+    """Whether the change has created the instance, which may have existed and been deleted before."""
     definition: KeyValue | None
     """The last definition that was replaced or deleted. The delta describes a deleted instance with it."""
     state: KeyValue | None

@@ -1,4 +1,4 @@
-"""Presents the catalog as Eureka's registry. Each reply is encoded once for one revision, and then cached.
+"""Presents the catalog as Eureka's registry. Each reply shows a single revision, and is encoded once and cached.
 
 The registry is brought up to date when a client asks, so it costs nothing on a node without Eureka's clients. Only
 services that have changed are read again, and only instances that have changed are encoded again.
@@ -39,7 +39,7 @@ from coordinator.work.steps import TimeSlicer
 DELTA_MS = 180_000
 """How long a change stays in the delta, as in Eureka."""
 DELTA_STEP_MS = 10_000
-"""Old changes leave the delta in steps, at the same time on all members."""
+"""The start of the delta is rounded down to a multiple of this time, so all members drop old changes together."""
 CACHE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 REPLY_OVERHEAD_BYTES = 512
 """The approximate memory that a cached reply takes besides its body and names."""
@@ -296,8 +296,8 @@ class Registry:
         for name in whole:
             async for entry in self._paced(services[name].entries.values()):
                 add(entry, MODIFIED)
-        # Deletions come last. If they emptied an application first, Java's client would recreate it for the next added
-        # instance from the delta's copy of the application, which includes the deleted instances.
+        # List deletions last. Otherwise they could empty an application before an instance is added to it. Java's
+        # client would then recreate the application from the copy in the delta, which includes the deleted instances.
         async for entry in self._paced(deleted):
             add(entry, DELETED)
         return listed

@@ -1,7 +1,7 @@
 """Reads and writes Eureka's XML, as documents of the same shape as its JSON.
 
-An attribute is a field whose name begins with `@`, and the text beside attributes is the field `$`. Names of elements
-are escaped as by XStream, the library with which Eureka writes them.
+An attribute becomes a field whose name begins with `@`. The text of an element with attributes becomes the field `$`.
+Names of elements are escaped as by XStream, the library with which Eureka writes them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _REFERENCES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#x
 
 
 class InvalidXml(ValueError):
-    """The text is not well-formed XML, has a DOCTYPE, or exceeds the limits on depth and elements."""
+    """The text is not well-formed XML, has a DOCTYPE, or has more levels or elements than Eureka's clients send."""
 
 
 def read_xml(content: bytes) -> dict[str, Any]:
@@ -95,7 +95,7 @@ def write_fields(fields: Mapping[str, Any]) -> str:
 
 
 def escaped(text: str) -> str:
-    """Returns text for an element or attribute. Characters that XML can't hold become U+FFFD."""
+    """Escapes text for an element or attribute. Characters that XML can't hold become U+FFFD."""
     return _UNFIT_IN_TEXT.sub(_reference, text)
 
 

@@ -118,7 +118,7 @@ class NodeCollector(Collector):
             ),
             (
                 "archive_size_bytes",
-                "Size of the earlier versions of documents and flags.",
+                "Size of the archived earlier versions of configuration documents and feature flags.",
                 state.archive_size_bytes,
             ),
             ("sessions", "Open sessions of the cluster.", state.session_count),
@@ -248,8 +248,8 @@ class NodeCollector(Collector):
             ("snapshot_write_duration", "Time to write a snapshot.", measures.snapshot_write),
             (
                 "proposal_duration",
-                "Time from a proposal of this member until it is applied here. Each write is a proposal, and so are "
-                "the beginning and the end of a session.",
+                "Time from when this member proposes a command until it has applied the command. Each write is a "
+                "proposal, and so are the beginning and the end of a session.",
                 measures.proposal,
             ),
             (
@@ -290,7 +290,9 @@ class NodeCollector(Collector):
 
     def _alarms(self) -> Metric:
         alarms = GaugeMetricFamily(
-            PREFIX + "alarms", "Problems that need an operator, by `kind`.", labels=["kind"]
+            PREFIX + "alarms",
+            "Number of active alarms, by `kind`. An alarm reports a problem that an operator must resolve.",
+            labels=["kind"],
         )
         current = [alarm.kind for alarm in self._node.alarms()]
         for kind in AlarmKind:

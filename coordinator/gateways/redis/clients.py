@@ -1,4 +1,4 @@
-"""CLIENT LIST, INFO and KILL. As in Redis Cluster, they concern the clients of one node."""
+"""Implements CLIENT LIST, INFO and KILL. As in Redis Cluster, they concern the clients of one node."""
 
 from __future__ import annotations
 

@@ -252,7 +252,7 @@ class Commands:
     # --- connections ----------------------------------------------------------------------------------
 
     def ping(self, client: Connection, request: Request) -> None:
-        """Shows that the node answers."""
+        """Answers PING."""
         given = request[1] if len(request) > 1 else b""
         if client.protocol == 2 and client.subscriptions:
             client.reply(replies.array((replies.string(b"pong"), replies.string(given))))

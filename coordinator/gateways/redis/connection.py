@@ -30,7 +30,10 @@ from coordinator.work.steps import TimeSlicer
 UNANSWERED_MAX = 1_000
 """The number of unanswered requests at which the connection stops reading further requests."""
 UNSENT_BYTES = 256 << 10
-"""A client with more unsent data than this gets no further messages. Before its login, its requests wait too."""
+"""Pub/sub messages are held back while a client has more unsent data than this.
+
+If the client has not logged in, its requests are held back too.
+"""
 UNSENT_REPLIES_BYTES = 4 << 20
 """A client's requests wait while it has more unsent data than this.
 
@@ -69,7 +72,7 @@ class Owner(Protocol):
     """The closed connections whose transactions are still being carried out."""
 
     def carry_out(self, connection: Connection, request: Request) -> None:
-        """Carries out a request, which has at least one string."""
+        """Carries out a request. The request is empty if all its strings were skipped as too large."""
         ...
 
 
@@ -188,7 +191,7 @@ class Connection(asyncio.Protocol):
         """Executes the requests that have arrived."""
         self._continue_transaction()
         while not self._waits():
-            # Until it is known who the client is, it may only send small requests.
+            # A client may only send small requests until it is authenticated.
             self._reader.trusted = self.caller.known
             try:
                 request = self._held or self._reader.next()
@@ -411,7 +414,7 @@ class Connection(asyncio.Protocol):
         return self._together
 
     def _end_together(self) -> None:
-        """Lets messages and requests pass again once the replies that belong together are all sent."""
+        """Resumes pub/sub messages and requests once all replies that `answer_together` has grouped are sent."""
         if self._together and not (self._replies or self._committed):
             self._together = False
             self.deliver()

@@ -1,4 +1,4 @@
-"""Reads requests in Redis's protocol: arrays of strings, or lines of words that a person types."""
+"""Reads requests in Redis's protocol: arrays of strings, or inline commands (lines of words)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class ProtocolError(Exception):
 
 
 class TooLarge(ProtocolError):
-    """A request is beyond a limit."""
+    """A request exceeds a size limit."""
 
     def __init__(self, message: str, size: int, limit: int) -> None:
         super().__init__(message)
@@ -79,7 +79,7 @@ class RequestReader:
 
     @property
     def unread_bytes(self) -> int:
-        """The size of the received bytes that do not belong to a returned request."""
+        """The number of received bytes that have not been parsed yet."""
         return len(self._buffer) - self._position
 
     def next(self) -> Request | None:

@@ -41,7 +41,7 @@ class Assignment:
     """An encoded ClusterLoadAssignment, which lists the endpoints that get the calls to a target."""
 
     content: bytes
-    """The resource without its name."""
+    """The encoded fields of the resource, except for its name."""
     priorities: dict[tuple[str, int], int] = field(default_factory=dict)
     """The priority of each locality, by its zone and the weight of its endpoints."""
     ejects: bool = False
@@ -105,7 +105,7 @@ class _Assignments:
         self._lock = TurnLock()
         self._endpoints: list[_Endpoint] | None = None
         self._preferred: set[str] = set()
-        """The zones with enough endpoints for their own callers."""
+        """The zones whose callers prefer endpoints in their own zone; see the function `_preferred`."""
         self._made: dict[str, Assignment] = {}
 
     def known(self, zone: str) -> Assignment | None:
@@ -163,7 +163,7 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) ->
         if slicer.due:
             await slicer.pause()
     localities, priorities = list[bytes](), dict[tuple[str, int], int]()
-    # Priorities must have no gaps.
+    # Number only the tiers that have endpoints, because xDS allows no gaps between priorities.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
         for weight, group in sorted(tiers[tier].items()):

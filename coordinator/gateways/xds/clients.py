@@ -105,8 +105,9 @@ class Client:
             # A new client that already asks for assignments must have got its clusters from another server.
             return True
         if not self.is_a(C_CORE):
-            # Go and Java clients can't use the list of addresses, and may look new although another server is serving
-            # them.
+            # Always refuse a new Go or Java client if its node id says that its bootstrap file has several servers.
+            # These clients can't use a server entry that lists several addresses, and may look new although another
+            # server is serving them.
             return self._id in (ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK)
         if self._id != ID_WITH_FALLBACK or refused.count(peer) >= REFUSALS:
             return False

@@ -48,7 +48,7 @@ def response(type_url: str, version: str, resources: Iterable[bytes]) -> Encoded
 
 
 def listener(name: str, cluster_name: str) -> bytes:
-    """Returns a listener without its name, which sends all calls to a cluster."""
+    """Encodes a listener that routes all calls to `cluster_name`. `resource` adds the listener's name field."""
     every_path, to_cluster = field(1, _text(1, "")), field(2, _text(1, cluster_name))
     route = field(3, every_path + to_cluster)
     routes = field(4, _text(1, name) + field(2, _text(1, name) + _text(2, "*") + route))
@@ -57,7 +57,7 @@ def listener(name: str, cluster_name: str) -> bytes:
 
 
 def cluster(assignment: str, *, ejects: bool) -> bytes:
-    """Returns a cluster without its name.
+    """Encodes a cluster, except for its name field, which `resource` adds.
 
     `assignment` names the cluster's assignment; if it is empty, clients use the cluster's own name. `ejects` says
     whether clients stop calling endpoints whose calls fail.

@@ -1,4 +1,4 @@
-"""One client's stream of the Aggregated Discovery Service, in the variant "state of the world".
+"""Serves one client's stream of the Aggregated Discovery Service, in xDS's "state of the world" variant.
 
 Each request names all resources of one type that the client wants. A response with listeners or clusters must contain
 all requested resources, because the client treats a missing resource as deleted. A response with assignments contains
@@ -38,7 +38,7 @@ NOWHERE = "/no instance that this caller may use"
 grpc-java shows this name in its errors. grpc-js is never sent this target's assignment, so its calls wait.
 """
 RIGHTS_CHECK_S = 1.0
-"""How often a target that was refused is tried again."""
+"""How often the user's rights are checked again for a target that was refused for lack of permission."""
 OPENING_S = 0.25
 """How long a stale member waits before its first response. By then, a client has named all resources that it has."""
 SETTLING_S = 1.0
@@ -120,7 +120,7 @@ class DiscoveryStream:
     # --- a stale member -----------------------------------------------------------------------------
 
     async def _catch_up(self) -> None:
-        """Reads linearizably, unless this member is stale or becomes so. Raises RequestError."""
+        """Catches up by a linearizable read, but gives up if this member is or becomes stale. Raises RequestError."""
         deadline = deadline_of(self._stream, self._node.timing)
         # Ignore staleness here, because `_guard_freshness` decides how the stream ends.
         with suppress(NotCurrent):

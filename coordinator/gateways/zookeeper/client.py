@@ -48,7 +48,7 @@ class Client:
         self.identities: tuple[Identity, ...] = ()
         """The identities that ACLs are checked against: `proven`, plus SUPER if the client bypasses ACLs."""
         self.unrestricted = False
-        """Whether the client's user may read all keys."""
+        """Whether the client has all rights to keys, because its user has the role root or authentication is off."""
         self.imports = False
         """Whether the client was allowed to bypass all ACLs for an import."""
         self.sasl: Exchange | None = None

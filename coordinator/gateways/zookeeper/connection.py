@@ -1,4 +1,4 @@
-"""One connection of a ZooKeeper client: the order of its requests, replies and events, and the bounds of its memory."""
+"""Serves one ZooKeeper connection: keeps its requests, replies and events in order, and limits its memory."""
 
 from __future__ import annotations
 
@@ -270,7 +270,7 @@ class Connection(asyncio.Protocol):
         return not began or self._scheduler.has_time()
 
     def _waits(self) -> bool:
-        """Whether frames that have arrived are left unread."""
+        """Returns whether received frames must wait before they are processed."""
         return self._scheduled or self._held is not None or self._blocked()
 
     def _blocked(self) -> bool:
@@ -480,7 +480,8 @@ class Connection(asyncio.Protocol):
             if self._out_size > UNSENT_BYTES or (future is None and not self._has_time()):
                 self.schedule()
                 return
-            # A client assumes that it has all events up to a reply's zxid, so stay below the events that are held back.
+            # A client assumes that it has all events up to a reply's zxid, so use a zxid that precedes the events that
+            # are still held back.
             self.zxid = self._early[0].zxid if self._early else revision
             if future is not None:
                 self._answer(turn, future)

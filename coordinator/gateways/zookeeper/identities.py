@@ -36,7 +36,7 @@ _ATTRIBUTES = {
 
 
 def identify(client: Client) -> None:
-    """Gives a new client the identities of its address and its certificate."""
+    """Gives a new client the `ip` identity for its address, and an `x509` identity if it has a certificate."""
     client.proven.append(Identity("ip", client.caller.peer.removeprefix("::ffff:")))
     if certificate := client.caller.peer_certificate:
         client.proven.append(Identity("x509", subject_of(certificate)))

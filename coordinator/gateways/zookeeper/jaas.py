@@ -18,7 +18,8 @@ USER = "user_"
 
 _LETTER = r"A-Za-z$_*\xa0-\U0010ffff"
 _TOKEN = re.compile(
-    # A slash and any character, even a line end, begin a comment. A quoted text ends with its line at the latest.
+    # A slash followed by any character, even a line break, starts a comment. A quoted string without a closing quote
+    # ends at the end of its line.
     r"(?P<blank>[\x00- ]+|/\*.*?(?:\*/|\Z)|/.?[^\r\n]*)"
     r'|"(?P<quoted>(?:[^"\\\r\n]|\\.)*+)"?'
     rf"|(?P<word>[{_LETTER}][{_LETTER}0-9.\-]*)"

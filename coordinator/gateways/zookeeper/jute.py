@@ -46,7 +46,10 @@ class Frames:
         return (self._data[self._at : self._at + 4] + self._later[:4])[:4]
 
     def next(self) -> bytes | None:
-        """Returns the next frame, or None if it is incomplete. Raises ProtocolError as soon as a length is invalid."""
+        """Returns the next frame, or None if it is incomplete.
+
+        Raises ProtocolError for an invalid length as soon as the length has arrived, without waiting for the frame.
+        """
         while self.unread_bytes >= self._missing:
             data, at = self._data, self._at
             if len(data) - at < self._missing:

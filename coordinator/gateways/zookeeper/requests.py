@@ -14,7 +14,7 @@ from coordinator.gateways.zookeeper.protocol import RESTORED_TIME_MS_MAX, Op, Pr
 MULTI_OPS_MAX = 10_000
 
 AclEntry = tuple[int, bytes, bytes]
-"""Permissions, scheme and id."""
+"""An entry of an ACL: its permission bits, scheme and id."""
 
 _HEADER = struct.Struct("!ii")
 
@@ -38,7 +38,7 @@ class Request(msgspec.Struct, gc=False):
 
 
 class Read(Request, gc=False):
-    """One of the requests that have only a path, and perhaps ask for a watch."""
+    """A request that consists of a path and, for some operations, a flag that asks for a watch."""
 
     path: bytes
     watch: bool = False
@@ -177,7 +177,7 @@ def _watched_path(op: int, reader: Reader) -> Read:
 
 
 def _read_part(op: int, reader: Reader) -> Read:
-    """As in ZooKeeper, a part of a `multiRead` sets no watch, whatever it asks for."""
+    """Decodes one operation of a `multiRead`. As in ZooKeeper, its watch flag is ignored."""
     return Read(op, _watched_path(op, reader).path)
 
 

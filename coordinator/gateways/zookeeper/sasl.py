@@ -32,9 +32,10 @@ class Exchange:
         return form % (REALM, self._nonce)
 
     def verify(self, response: bytes) -> tuple[str, bytes]:
-        """Returns the user, and the last message, which proves that the server knows the password.
+        """Checks the client's response, and returns the user name and the server's final message.
 
-        That message is empty if the client's proof is wrong. Raises Refusal.
+        That message proves that the server knows the password. It is empty if the client's proof is wrong. Raises
+        Refusal.
         """
         fields = _directives(response)
         name = fields.get(b"username", b"")

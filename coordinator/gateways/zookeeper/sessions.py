@@ -204,7 +204,8 @@ class Sessions:
             return "" if self._node.freshness.problem else "majority_is_back"
         if client.writer is not None and self._node.state.session(client.session) is None:
             return "session_ended"
-        # The client must learn that its session is in danger before the leader can end it.
+        # Disconnect a client whose renewals have gone unconfirmed for too long. It then learns that its session is in
+        # danger before the leader can end the session.
         if (
             client.renewal_due_since
             and now - client.renewal_due_since > client.timeout_s * RENEW_AFTER

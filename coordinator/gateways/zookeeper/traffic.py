@@ -40,7 +40,7 @@ class Traffic:
 
     @property
     def latency_ms(self) -> tuple[int, float, int]:
-        """The least, the mean and the greatest time until a reply."""
+        """The minimum, mean and maximum latency of requests. A request that was answered at once counts as 0."""
         least_s = self.wait_s_min if 0 < self.received <= self.waits else 0.0
         mean_s = self.wait_s_sum / max(self.received, 1)
         return int(least_s * 1000), round(mean_s * 1000, 4), int(self.wait_s_max * 1000)

@@ -29,7 +29,7 @@ NO_ZXID = -1
 
 
 class Kind(enum.IntEnum):
-    """The kinds of watches. The first two end with their first event."""
+    """The kinds of watches. DATA and CHILDREN are one-shot watches, which end with their first event."""
 
     DATA = 0
     CHILDREN = 1
@@ -157,7 +157,7 @@ class Watches:
             self._take()
 
     def catch_up(self) -> None:
-        """Sends the events of all applied changes. Must be called before a reply that may show them."""
+        """Sends the events of all applied changes. Call this before sending a reply that may show the changes."""
         for watcher in self._stream.watchers.values():
             if not watcher.idle:
                 self._stream.wake(watcher)  # After a snapshot, it may not have been woken yet.

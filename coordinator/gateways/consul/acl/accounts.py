@@ -1,7 +1,8 @@
 """Maps Consul's policies, roles and tokens to the cluster's accounts (users and roles), and changes those accounts.
 
-A Consul policy is stored as a role of the cluster. A Consul role is stored as a user who has such roles, and so is a
-token with policies. Consul's ids are derived from the names, so the accounts alone decide what a token may do.
+A Consul policy is stored as a role of the cluster. A Consul role is stored as a user, whose roles are the Consul role's
+policies. A token with policies gets such a user too. The ids of policies and roles are derived from the accounts'
+names, so the accounts alone decide what a token may do.
 """
 
 from __future__ import annotations
@@ -138,7 +139,7 @@ def policies_in(accounts: Accounts) -> list[str]:
 
 
 def roles_beginning(accounts: Accounts, start: str) -> list[str]:
-    """Returns the names of the cluster's roles that have a prefix."""
+    """Returns the names of the cluster's roles that begin with `start`."""
     return _beginning(start, (role.name for role in accounts.roles(start)))
 
 
@@ -167,7 +168,7 @@ def find(candidates: Iterable[str], link: Link) -> str | None:
 def linked_policies(
     accounts: Accounts, links: Collection[Link], identities: Collection[Identity], prefix: str
 ) -> set[str]:
-    """Returns the roles for the policies and identities of a token or a role. Raises RequestError."""
+    """Returns the cluster's roles that store the linked policies and the identities. Raises RequestError."""
     if len(links) + len(identities) > LINKS_MAX:
         raise ConsulError(400, f"A token or a role may have {LINKS_MAX} policies and identities")
     known, found = policies_in(accounts), set[str]()
@@ -202,7 +203,7 @@ async def begin(call: Call) -> Accounts:
 
 
 async def change(node: UserNode, *changes: AccountChange) -> None:
-    """Makes changes one after the other. Raises RequestError."""
+    """Proposes changes of the accounts, one after the other. Raises RequestError."""
     for each in changes:
         await change_accounts(node, each, node.timing.deadline())
 
@@ -251,7 +252,8 @@ async def give_policies(
                 await replacements.make(node, SetRoles(name, wanted, user is None, note))
             if gained := identities.difference(user.roles if user else ()):
                 await wait_for_sweep(node)
-                # Another request may have created a swept role again, and not yet granted all its permissions.
+                # Check the roles again. Another request may have recreated a role that the sweep deleted, and not yet
+                # granted all its permissions.
                 for role in gained:
                     await _provide(node, role)
         except RequestError as error:
@@ -267,8 +269,8 @@ async def give_policies(
 async def wait_for_sweep(node: UserNode) -> None:
     """Waits until this member has applied any deletion that the sweep has already proposed. Raises RequestError.
 
-    That takes an empty write, because a read does not wait for log entries that are not committed yet. The
-    cluster is its author, so that the caller's quota can't refuse it.
+    This function proposes an empty write, because a read does not wait for log entries that are not committed yet. The
+    write is made as the system user, so that it can't fail because of the caller's quota.
     """
     await node.as_root().propose(Write(Txn((), ())), node.timing.deadline())
 

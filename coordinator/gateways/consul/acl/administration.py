@@ -1,6 +1,7 @@
 """Lets tokens with Consul's rules `acl` and `operator` use the Consul endpoints that otherwise need the role root.
 
-Only a policy gives these rights, so that a user who may write all keys does not become an administrator.
+These rights count only if they come from a Consul policy. So a user who may write all keys does not become an
+administrator.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ async def serve(route: Route, call: Call) -> web.StreamResponse:
     node, needed = call.node, _needed_for(route)
     if needed is None or node.rights.root or not _has(node, *needed):
         return await route.handler(call)
-    # The endpoint runs as root, so this is the last check of the caller. Check only after receiving the body and
-    # catching up: the caller can delay its body, and this member may have missed a revocation.
+    # The endpoint runs as root, so it does not check the caller itself. Check here, but only after receiving the body
+    # and catching up: the caller can delay its body, and this member may have missed a revocation.
     await call.body()
     await node.read(local=False, min_revision=0, deadline=call.deadline)
     call.caller.check()

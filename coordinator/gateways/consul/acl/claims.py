@@ -14,7 +14,7 @@ ALGORITHMS = (
     *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
     "EdDSA",
 )
-"""The accepted signature algorithms. All use public keys: with HS256, anybody who knows the key could sign."""
+"""The accepted signature algorithms. All use public keys: with HS256, whoever can verify a JWT could forge one."""
 KEYS_MAX = 16
 RSA_BITS_MIN = 2048
 
@@ -147,5 +147,5 @@ def _text(value: object, claim: str) -> str:
 
 
 def refused(why: str) -> RequestError:
-    """Returns the error for a login that gets no token."""
+    """Returns the error for a refused login."""
     return RequestError(Status.PERMISSION_DENIED, "LOGIN_FAILED", f"Permission denied: {why}")

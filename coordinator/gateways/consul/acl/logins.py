@@ -1,6 +1,6 @@
 """The endpoints `acl/login` and `acl/logout`.
 
-Their callers have no right to change accounts, so the cluster makes these changes in its own name.
+Their callers have no right to change accounts, so tokens are created and deleted as the system user.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
-"""Logins stay this far below the cluster's limits on tokens and roles, so that root can still create both."""
+"""The numbers of tokens and roles that logins must leave unused, so that root can still create both."""
 
 
 class Login(Document):
@@ -43,7 +43,7 @@ class Login(Document):
 
 
 class Logins:
-    """Serves the endpoints."""
+    """Serves `acl/login` and `acl/logout`."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

@@ -1,6 +1,6 @@
 """The endpoints `acl/auth-method…` and `acl/binding-rule…`, which define who may log in, and with which rights.
 
-All of them need the role root.
+All of them need the role root, or the rule `acl`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ from coordinator.work.steps import TimeSlicer
 from coordinator.work.workers import Workers
 
 METHOD, RULE = "consul-auth-method:", "consul-binding-rule:"
-"""The name prefixes of the roles that seal auth methods and binding rules. RULE is followed by `<method>:<id>`."""
+"""The name prefixes of the cluster's roles that represent auth methods and binding rules; see `sealed.py`.
+
+RULE is followed by `<method>:<id>`.
+"""
 METHOD_SIZE_BYTES_MAX = 32 * 1024
 RULE_SIZE_BYTES_MAX = 4 * 1024
 CHECKING_S_MAX = 5.0
@@ -134,7 +137,7 @@ def _document(node: UserNode, account: str) -> dict[str, Any] | None:
 
 
 def method_named(node: UserNode, name: str) -> Method | None:
-    """Returns an auth method."""
+    """Returns the auth method with this name, or None if it is missing or does not match its seal."""
     found = _document(node, METHOD + name) if NAME.fullmatch(name) else None
     return None if found is None else convert(Method, found)
 
@@ -145,7 +148,7 @@ def rules_of(node: UserNode, method: str = "") -> list[str]:
 
 
 def rule_in(node: UserNode, account: str) -> BindingRule | None:
-    """Returns a binding rule."""
+    """Returns the binding rule that an account represents, or None if it is missing or does not match its seal."""
     return None if (found := _document(node, account)) is None else convert(BindingRule, found)
 
 
@@ -282,7 +285,7 @@ async def delete_rule(call: Call) -> web.Response:
 
 
 def routes(workers: Workers) -> tuple[Route, ...]:
-    """Returns the endpoints."""
+    """Returns the routes for auth methods and binding rules."""
     put = partial(put_method, workers)
     return (
         Route("GET", "acl/auth-methods", list_methods),

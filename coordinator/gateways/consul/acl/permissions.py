@@ -2,7 +2,7 @@
 
 In Consul the rule with the longest matching name decides, whereas our permissions only add up. So within one policy,
 the range of a narrower rule is cut out of the wider rules. That can't be done across policies, because tokens combine
-policies freely; `require_additive` refuses rules that would need it.
+policies freely; `require_additive` refuses combinations in which one policy would have to restrict another.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _OF_EVERY_USER = ("session", "node", "agent", "operator")
 """The resources that every token may read, at least in part."""
 _WITHOUT_FUNCTION = ("keyring", "mesh", "peering")
 _ENTERPRISE = ("namespace", "namespace_prefix", "partition", "partition_prefix")
-"""Blocks that Consul's free edition ignores."""
+"""The blocks of a policy that only Consul Enterprise supports. They are ignored, as in Consul's free edition."""
 _FOLDERS = {"event_prefix": ROOT + b"events/", "query_prefix": ROOT + b"queries/"}
 """The key prefixes of `events.py` and `prepared_queries.py`, repeated so that a worker need not import them."""
 _NODES = with_prefix(f"{services.ROOT}{services.NODES}/".encode())
@@ -81,7 +81,7 @@ def permissions_of(text: str, consul_prefix: str) -> list[Permission]:
 
 
 def granted_by(rules: Sequence[Rule], consul_prefix: str) -> list[Permission]:
-    """Returns the permissions for rules. Raises RequestError."""
+    """Translates parsed rules to permissions. Raises RequestError."""
     found = dict[Selector, Access]()
     if len(rules) > RULES_MAX:
         raise _refusal(Status.INVALID_ARGUMENT, f"A policy may have {RULES_MAX} rules")
@@ -241,7 +241,7 @@ def require_additive(policies: Iterable[Iterable[Permission]]) -> None:
 
 
 class _Ranges:
-    """The rules of a policy, as far as they follow from its permissions."""
+    """The key ranges of a policy's `deny`, `read` and `write` rules, reconstructed from its permissions."""
 
     def __init__(self, permissions: Iterable[Permission]) -> None:
         found = {access: set[_Range]() for access in (_DENY, Access.READ, Access.READ_WRITE)}

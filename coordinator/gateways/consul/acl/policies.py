@@ -32,7 +32,7 @@ from coordinator.work.workers import Workers
 RULES_SIZE_BYTES_MAX = 64 * 1024
 READING_S_MAX = 5.0
 DOCUMENT_SIZE_BYTES = 16 * 1024
-"""The size that `LongList` assumes for a policy or role: encoding one takes about as long as this much JSON."""
+"""The size that `LongList` assumes for a policy or role: it reflects the encoding time, not the real size."""
 CHANGED = "These permissions were changed in another way: see `coordctl role get`"
 """The text shown instead of a policy's rules if they no longer match its permissions.
 

@@ -1,7 +1,8 @@
-"""Stores documents that decide about rights, and seals them against changes by users other than root.
+"""Stores auth methods and binding rules as documents that only root can change.
 
-Each document is a key. Other users may be able to write that key, even to restore an earlier value. But only root can
-change a role. So a document is valid only while a role contains its hash.
+Each document is stored in a key. Other users may be able to write that key, even to restore an earlier value. But only
+root can change a role. So a document is valid only while a role contains its hash, which is called the document's
+*seal*.
 """
 
 from __future__ import annotations

@@ -2,9 +2,10 @@
 
 This is only housekeeping: no access check relies on it.
 
-A request on any member may begin to use an account just as the sweep deletes it, and the log has no conditional
-deletion. So the leader proposes a deletion only if no committed entry uses the account. A request whose write was
-committed later waits for such a deletion (`accounts.wait_for_sweep`), and creates the account again before it replies.
+A request on any member may begin to use an account just as the sweep deletes it, and the deletion of an account can't
+be made conditional. So the leader proposes a deletion only if no committed entry uses the account. A request whose
+write was committed later waits for such a deletion (`accounts.wait_for_sweep`), and creates the account again before it
+replies.
 """
 
 from __future__ import annotations

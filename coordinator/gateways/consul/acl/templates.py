@@ -76,7 +76,7 @@ class Identity(NamedTuple):
 
 
 def templated(template: str, name: str) -> Identity:
-    """Returns a templated policy. Raises ConsulError."""
+    """Returns the `Identity` for a template and its variable. Raises ConsulError if the template is unknown."""
     _template(template)
     return Identity(template, name)
 

@@ -42,7 +42,7 @@ from coordinator.state.model import ApiToken
 from coordinator.work.steps import TimeSlicer
 
 DOCUMENT_SIZE_BYTES = 2048
-"""The size that `LongList` assumes for a token: encoding a token takes about as long as this much JSON."""
+"""The size that `LongList` assumes for a token: it reflects the encoding time, not the real size."""
 FROM_LOGIN = "token created via login ({})"
 """The start of the description of a token from a login. No other field of a token records its auth method."""
 BOOTSTRAP_ID = "00000000-0000-0000-0000-0000000000b0"
@@ -76,7 +76,7 @@ def method_of(token: ApiToken) -> str:
 
 
 def after(ttl: Duration, now_ms: int) -> int:
-    """Returns `expires_ms` for a token that is created now."""
+    """Returns the expiry time of a token that is created now, or 0 (no expiry) if `ttl` is 0."""
     return ttl and now_ms + ttl.ms
 
 
@@ -103,7 +103,7 @@ async def _wanted(call: Call) -> NewToken:
 
 
 def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]]:
-    """Like `user_for`, but if the token names exactly one policy or role, that name may be any existing user."""
+    """Like `user_for`, but a token's only policy or role may also be the name of an existing user to act as."""
     accounts, identities = (
         call.node.state.accounts,
         wanted.identities(call.settings.consul_datacenter),
@@ -162,8 +162,8 @@ async def bootstrap(call: Call) -> web.Response:
         raise ConsulError(403, "Permission denied: ACL bootstrap no longer allowed")
     secret = decode(Bootstrap, await call.body() or b"{}").bootstrap_secret
     wanted = NewToken(description="Bootstrap Token (Global Management)", secret_id=secret)
-    # The token gets its own user. The user root may not exist yet, and if it were added here without a password, it
-    # could never get one.
+    # The token gets its own user. It can't use the user root: that user may not exist yet, and could never get a
+    # password if it were added here without one.
     found, secret = await add(call.node, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
     log.warning("a bootstrap token was created", note=NOT_ENFORCED)
     # Put the warning into the description, because `consul acl bootstrap` prints no headers or extra fields.

@@ -34,7 +34,7 @@ _ALIVE, _FAILED = 1, 4
 
 
 class Agent:
-    """Serves the endpoints."""
+    """Serves the read-only endpoints `agent/…`."""
 
     def __init__(self, system: User) -> None:
         self._system = system
@@ -127,7 +127,7 @@ def _service(call: Call, instance: Instance) -> replies.Service:
 
 
 def _health(call: Call, listing: Listing) -> Iterator[tuple[str, object]]:
-    """Yields the status of each service, and its document."""
+    """Yields each service's aggregated status, and its JSON document for `agent/health/service`."""
     for instance in listing.services():
         entry = replies.entry_of(instance, listing.record(instance), "")
         checks = [check for check in entry.checks if check.check_id != replies.NODE_ALIVE]

@@ -37,7 +37,7 @@ CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX
 
 
 class Catalog:
-    """Serves the endpoints."""
+    """Serves the endpoints `catalog/…`."""
 
     def __init__(self, system: User, editor: Editor) -> None:
         self._system = system
@@ -164,7 +164,7 @@ class Catalog:
         describes = wanted.id or wanted.node_meta or wanted.tagged_addresses
 
         def change(node: NodeEdit) -> None:
-            # As in Consul, a request that only says where its service runs needs no right to the node.
+            # As in Consul, a request that registers a service without changing its node needs no right to the node.
             guest = service and not describes and node.is_guest(service.service)
             if not guest and not (wanted.skip_node_update and node.exists):
                 record = node.record()

@@ -31,7 +31,7 @@ from coordinator_common.service_rules import id_fault
 
 
 class CoordinateEndpoints:
-    """Serves the endpoints."""
+    """Serves the endpoints `coordinate/…`."""
 
     def __init__(self, system: User) -> None:
         self._system = system

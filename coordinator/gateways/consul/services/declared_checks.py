@@ -71,14 +71,14 @@ def deregister_ms(check: Check) -> int:
 
 
 def written(check: CatalogCheck, agents_type: str = "") -> Declared:
-    """Returns a check that keeps the status with which it is written to the catalog. Raises ConsulError."""
+    """Converts a check that the cluster does not run, so it keeps the status that was sent. Raises ConsulError."""
     id = check.check_id or check.name
     own = OwnCheck(id, check.name, check.notes, "", check.definition, agents_type)
     return Declared(own, {"kind": TTL, "ttl_ms": DAY_MS}, reported(check.status, check.output))
 
 
 def reported(status: str, output: str) -> InstanceState:
-    """Returns the result of a check, which is critical by default. Raises ConsulError."""
+    """Converts a reported status and output to a check result. No status means critical. Raises ConsulError."""
     if status and status not in RESULTS:
         raise ConsulError(400, "Status for checks must 'passing', 'warning', 'critical'")
     return InstanceState(status or "critical", output[:NOTE_SIZE_MAX])

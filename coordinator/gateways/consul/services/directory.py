@@ -57,7 +57,7 @@ class Listing(NamedTuple):
         return self._replace(instances=instances, steps=steps(), distance=distance)
 
     def record(self, instance: Instance) -> Instance | None:
-        """Returns the record of an instance's node. Returns None for instances of other interfaces."""
+        """Returns the record of an instance's node. Records don't apply to other APIs' instances, which get None."""
         pair = instance.node, instance.service
         return self.records.get(pair) if instance.interface == INTERFACE else None
 
@@ -129,7 +129,8 @@ class Directory:
         if wanted := set(map(str.lower, tags)):
             instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
         records = records_of(self._system, instances)
-        # A record is only deleted together with a change of its instances, so the index never falls.
+        # The index never decreases, because a node's record is only deleted together with a change of the node's
+        # instances.
         index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
 
@@ -184,7 +185,7 @@ class Directory:
         visible, records = self._visible, records_of(self._system, instances)
         index = visible.revision
         if not visible.shows(EVERY):
-            # The index must not rise with every change of what the user may not see.
+            # The index must not rise with every change of services that the user may not see.
             index = max(visible.last_change(), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(EVERY),))
 
@@ -236,7 +237,7 @@ def _server(member: Peer) -> Instance:
 
 
 def _made_up(service: str, node: str, address: str, port: int) -> Instance:
-    """Returns an instance that is not stored."""
+    """Returns a synthetic instance, which appears in replies but is not stored in the catalog."""
     return Instance(
         service=service,
         name=service,

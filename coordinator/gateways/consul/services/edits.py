@@ -460,7 +460,7 @@ class Editor:
                 )
 
     def _writer_of(self, instance: Instance) -> UserNode:
-        """Returns the user in whose name the cluster changes a service.
+        """Returns the user as whom the cluster writes its own changes to a service.
 
         That is the service's author, or the system user if the author has lost the permission to change it.
         """

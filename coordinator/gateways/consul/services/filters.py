@@ -1,4 +1,4 @@
-"""Consul's expressions in the parameter `filter`, such as `"blue" in Service.Tags and Service.Meta.stage != test`.
+"""Evaluates Consul's `filter` expressions, such as `"blue" in Service.Tags and Service.Meta.stage != test`.
 
 Selectors are checked against the class of the reply. A selector that passes through a list matches if any item of the
 list matches.
@@ -246,7 +246,7 @@ def _type_of(kind: type) -> inspect.Type:
 
 
 def _tokens_of(expression: str) -> list[_Token]:
-    """Returns the tokens, the last one first."""
+    """Returns the tokens of an expression in reverse order, so that the parser can pop them."""
     if len(expression) > SIZE_MAX:
         raise _invalid(f"it is longer than {SIZE_MAX} characters")
     tokens, position, end = [], 0, len(expression.rstrip())

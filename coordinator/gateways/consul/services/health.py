@@ -26,7 +26,7 @@ from coordinator.plugins.interface import User
 
 
 class Health:
-    """Serves the endpoints."""
+    """Serves the endpoints `health/…`."""
 
     def __init__(self, system: User) -> None:
         self._system = system

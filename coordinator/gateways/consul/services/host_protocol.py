@@ -1,7 +1,7 @@
 """The messages between agents and cluster nodes that are not part of Consul's API. Both sides ignore unknown fields.
 
-Each path ends with the name of the host. The parameter `agent` is the agent's id, which keeps two agents from using the
-same host name.
+Each path, except CLUSTER and DNS, ends with the name of the host. The parameter `agent` is the agent's id, which keeps
+two agents from using the same host name.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ _NOT_RUN = protocol.HostedCheck(status="critical", output="The agent no longer r
 
 
 class Hosts:
-    """Serves the endpoints."""
+    """Serves the agents' endpoints, and `agent/force-leave`."""
 
     def __init__(self, system: User, editor: Editor) -> None:
         self._catalog, self._system = system.catalog, system.node
@@ -125,8 +125,8 @@ class Hosts:
                 service.tags = list(old.fields.tags)
             maintained = old is not None and old.own.maintained
             draft = node.register(service.service, service)
-            # Prefer the stored flag, because `old` is None if the service's last token had fewer rights, or is no
-            # longer known.
+            # Prefer the stored value of `maintained`. `old` is None if the service was last written with a token that
+            # had fewer rights than the caller, or that is no longer known.
             if draft.before is not None and (before := own_of(draft.before)) is not None:
                 maintained = before.maintained
             _follow(node, draft, wanted, maintained)
@@ -143,8 +143,8 @@ class Hosts:
                 raise ConsulError(409, f'The agent of "{call.name}" has not joined')
             given = {check_name(check.check_id): check for check in wanted.checks if named}
             for name, check in given.items():
-                # It is safe to skip a new check if there is no room. In that case some stored checks are no longer run,
-                # and the loop below makes them critical.
+                # It is safe to skip a new check if the service already has the maximum number. Some of its stored
+                # checks are then no longer run by the agent, and the loop below makes these critical.
                 room = len(draft.own.checks) < CHECKS_MAX - 1
                 if name not in draft.own.checks and room and not is_reserved(check.check_id):
                     draft.declare(written(replace(check, notes="", definition={}), check.type))
@@ -252,7 +252,7 @@ class Hosts:
 
 
 def _follow(node: NodeEdit, draft: Draft, wanted: protocol.Hosted, maintained: bool) -> None:
-    """Gives a service or the record exactly the checks and the maintenance that the agent has."""
+    """Makes the checks and the maintenance of a service, or of the host's record, match what the agent has sent."""
     if len(wanted.checks) >= CHECKS_MAX:
         raise too_many_checks()
     kept = {NODE_ALIVE, *(check_name(check.check_id) for check in wanted.checks)}

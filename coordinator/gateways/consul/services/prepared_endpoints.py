@@ -42,11 +42,11 @@ _ALL = with_prefix(stored.QUERIES)
 _SESSIONS = with_prefix(RECORDS)
 _NOT_FOUND = "Query not found"
 SWEPT_MAX = 32
-"""The maximum number of ended sessions' queries that one request deletes to make room for a new query."""
+"""The maximum number of queries that one request deletes to make room, among those whose sessions have ended."""
 
 
 class PreparedEndpoints:
-    """Serves the endpoints."""
+    """Serves the endpoints that manage and execute prepared queries."""
 
     def __init__(self, system: User) -> None:
         self._system = system
@@ -223,7 +223,7 @@ def _validate_failover(failover: stored.Failover, datacenter: str) -> None:
 
 
 async def _replace(call: Call, old: Sequence[KeyValue], new: Definition | None = None) -> None:
-    """Deletes keys and writes a query, unless one of these keys has changed since it was read."""
+    """Deletes the keys `old` and writes the query `new`. Raises ConsulError if any of them has changed meanwhile."""
     writes = {} if new is None else {new.key: Put(new.key, msgspec.json.encode(new))}
     seen = dict.fromkeys(writes, 0) | {kv.key: kv.mod_revision for kv in old}
     compares = [unchanged(k, seen[k]) for k in seen]

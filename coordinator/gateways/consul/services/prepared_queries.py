@@ -47,7 +47,7 @@ _MATCH = re.compile(r"match\(\s*([0-9]{1,3})\s*\)")
 
 
 class Part(Document, rename="pascal"):
-    """An object in a query. It is stored as clients see it."""
+    """The base class of a prepared query and its nested objects. They are stored as the same JSON that clients see."""
 
 
 class Target(Part):

@@ -27,14 +27,14 @@ ItemT = TypeVar("ItemT")
 
 
 def named(call: Call, what: str) -> str:
-    """Returns the last part of the path. Raises ConsulError if it is empty."""
+    """Returns the part of the path that matches the route's `*`. Raises ConsulError if it is empty."""
     if not call.name:
         raise ConsulError(400, f"Missing {what}")
     return call.name
 
 
 def filter_of(call: Call, kind: type) -> Filter:
-    """Returns the filter of a request for items of a class. Raises RequestError."""
+    """Compiles the request's parameter `filter` for items of the class `kind`. Raises RequestError."""
     if call.text("filter"):
         call.node.require_user()
     return Filter(call.text("filter"), kind)
@@ -101,7 +101,7 @@ async def query(
     uses: str | None = None,
     audience: Audience = CALLERS,
 ) -> web.Response:
-    """Answers a query that may block. Its reply is encoded once for each change of what it finds.
+    """Answers a query that may block. The encoded reply is cached until the query's result changes.
 
     The caller counts as a subscriber of the service `uses`, which may be EVERY. `audience` must be the audience that
     `find` uses.

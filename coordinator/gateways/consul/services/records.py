@@ -25,7 +25,7 @@ The type allows only as much nesting as Consul's definitions have.
 
 
 class TaggedAddress(msgspec.Struct, frozen=True, rename="pascal"):
-    """A further address of a service."""
+    """An additional address of a service or a node, which is stored under a tag such as `lan_ipv4`."""
 
     address: str = ""
     port: int = 0
@@ -94,7 +94,7 @@ def own_of(instance: Instance) -> Own | None:
 
 
 def node_address_of(instance: Instance) -> str:
-    """Returns the address that an instance gives for its node."""
+    """Returns the node address that is stored with an instance, or the instance's own address if there is none."""
     own = None if instance.service == NODES else own_of(instance)
     return instance.address if own is None else own.node_address
 

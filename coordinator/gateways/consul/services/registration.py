@@ -27,7 +27,7 @@ from coordinator_common.service_rules import CHECKS_MAX, RESULTS
 
 
 class Registrations:
-    """Serves the endpoints."""
+    """Serves the endpoints `agent/…` that write."""
 
     def __init__(self, system: User, editor: Editor) -> None:
         self._system = system

@@ -39,7 +39,7 @@ _NODE_IDS = uuid.UUID("3f6a2c0e-5b1d-4c57-9a43-7d0c1e8b6f21")
 
 
 class Reply(msgspec.Struct, rename="pascal", kw_only=True, gc=False):
-    """An object in a reply. Filters find their selectors in these classes."""
+    """The base class of the objects in replies. A filter's selectors refer to the fields of its subclasses."""
 
 
 class Node(Reply, kw_only=True):
@@ -168,7 +168,7 @@ def node_of(instance: Instance, own: Own | None, record: Instance | None, datace
 
 
 def service_of(instance: Instance, own: Own | None, datacenter: str) -> Service:
-    """Returns an instance as a service on its node."""
+    """Converts an instance to Consul's `Service` object."""
     passing, warning = weights_of(instance, own)
     return Service(
         id=instance.full_id if own is None else own.id,
@@ -207,7 +207,7 @@ def _named_ports(instance: Instance) -> tuple[NamedPort, ...]:
 
 
 def checks_of(instance: Instance, own: Own | None) -> list[Check]:
-    """Returns the checks of an instance itself, or those in the record of a node."""
+    """Returns an instance's checks without those of its node. For a node's record, returns the node's checks."""
     id, state = instance.full_id if own is None else own.id, instance.own_state
     of_node = instance.service == NODES
     found: list[tuple[OwnCheck, InstanceState]] = []
@@ -249,7 +249,10 @@ def maintenance_check(service_id: str, reason: str) -> OwnCheck:
 
 
 def node_checks(node: str, record: Instance | None) -> list[Check]:
-    """Returns the checks of a node. Without an agent, `serfHealth` always passes."""
+    """Returns the checks of a node.
+
+    A node without an agent gets a `serfHealth` check that always passes, unless it comes from `catalog/register`.
+    """
     own = None if record is None else own_of(record)
     found = [] if record is None or own is None else checks_of(record, own)
     if record is None or own is None or not (own.external or has_agent(record)):

@@ -121,7 +121,7 @@ class _Service(Document):
             raise ConsulError(501, "SocketPath is not supported: set Address and Port")
 
     def validate(self) -> None:
-        """Raises ConsulError for what Consul refuses, and for the service mesh. Derives `port` from `ports`."""
+        """Raises ConsulError if a field is invalid or needs the service mesh. Derives `port` from `ports`."""
         connect = self.connect or Connect()
         if self.kind not in ("", "typical") or connect.sidecar_service is not None:
             raise ConsulError(501, "The service mesh (Connect) is not supported")
@@ -170,7 +170,7 @@ class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
     name: str = ""
     check: ServiceCheck | None = None
     checks: list[ServiceCheck] = field(default_factory=list)
-    # The following fields are accepted, but have no effect.
+    # The following fields are accepted, but have no effect, except for `token` in an agent's configuration files.
     locality: Any = None
     namespace: str = ""
     partition: str = ""
@@ -205,7 +205,7 @@ class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
 
 
 def too_many_checks() -> ConsulError:
-    """Returns the error for too many checks. One of CHECKS_MAX is reserved for `consul.node` or `serfHealth`."""
+    """Returns the error for too many checks. The last slot is reserved for `consul.node` or `serfHealth`."""
     return ConsulError(400, f"Invalid check: a service or node may have {CHECKS_MAX - 1} checks")
 
 
@@ -214,7 +214,7 @@ class CatalogService(_Service):
 
 
 class CatalogCheck(Document):
-    """A check whose status the caller sets, and which nobody runs."""
+    """A check whose status the caller sets. The cluster does not run the check."""
 
     check_id: str = ""
     name: str = ""

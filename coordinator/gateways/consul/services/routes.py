@@ -18,7 +18,7 @@ from coordinator.state.model import SYSTEM
 
 
 def service_routes(acting_as: Callable[[str], User]) -> list[Route]:
-    """Returns the endpoints."""
+    """Returns the routes of all endpoints in this package."""
     system, editor = acting_as(SYSTEM), Editor(acting_as)
     parts = Agent(system), Registrations(system, editor), Health(system), Catalog(system, editor)
     more = Hosts(system, editor), PreparedEndpoints(system), CoordinateEndpoints(system)
