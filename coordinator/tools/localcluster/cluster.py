@@ -138,9 +138,9 @@ class LocalCluster:
             require_free_ports([node])
             if known is None:
                 self.folder.nodes.append(node)
-            # Delete its data, but not its log.
+            # Delete the node's data. Its log stays, and so do subfolders, into which a recovery moves old files.
             for path in Path(node.data_dir).glob("*"):
-                if path != node.log:
+                if path != node.log and not path.is_dir():
                     path.unlink()
             if node.name not in self.folder.launch.joined:
                 self.folder.launch.joined.append(node.name)

@@ -31,9 +31,11 @@ def without_n1(tmp_path: Path) -> LocalCluster:
 def test_join_deletes_only_the_data_of_the_named_node(
     without_n1: LocalCluster, tmp_path: Path
 ) -> None:
+    (tmp_path / "n2/before").mkdir()
     with pytest.raises(ClusterError, match="starts no process"):
         without_n1.join(2)
     assert sorted(path.parent.name for path in tmp_path.glob("*/data")) == ["n1", "n3"]
+    assert (tmp_path / "n2/before").exists()
 
 
 @pytest.mark.parametrize(
