@@ -28,9 +28,14 @@ def understood(text: str) -> list[Rule]:
         return [UNKNOWN]
 
 
-def gaps_in(rules: Sequence[Rule], prefix: str, *, services: bool) -> Iterator[str]:
-    """Yields each reason why `rules` may hide keys under `prefix` or, with `services`, services and nodes."""
-    if UNKNOWN in rules:
+def gaps_in(
+    rules: Sequence[Rule], prefix: str, *, services: bool, vouched: bool = False
+) -> Iterator[str]:
+    """Yields each reason why `rules` may hide keys under `prefix` or, with `services`, services and nodes.
+
+    If the user has `vouched` for the token, only rules that explicitly deny a part of the data count.
+    """
+    if UNKNOWN in rules and not vouched:
         yield "has a rule that may deny something"
     wanted = {"key": prefix} | ({"service": "", "node": ""} if services else {})
     for kind, start in wanted.items():
@@ -38,7 +43,7 @@ def gaps_in(rules: Sequence[Rule], prefix: str, *, services: bool) -> Iterator[s
         covering = [r for r in own if r.resource != kind and start.startswith(r.name)]
         # The rule with the longest prefix decides. If prefixes are equally long, `deny` wins.
         deciding = max(covering, key=lambda r: (len(r.name), r.policy == "deny"), default=None)
-        if deciding is None or deciding.policy == "deny":
+        if not vouched and (deciding is None or deciding.policy == "deny"):
             yield f'has no rule that lets it read {kind}_prefix "{start}"'
         for rule in own:
             if rule.policy == "deny" and rule not in covering and rule.name.startswith(start):
@@ -82,9 +87,10 @@ def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Ite
     try:
         token = api.ask("GET", "acl/token/self").document
         if isinstance(token, dict):
-            for gap in gaps_in(_rules_of_token(api, token), prefix, services=services):
-                if not vouched or "denied" in gap:
-                    yield f"the token for {api.name} {gap}: {advice}"
+            for gap in gaps_in(
+                _rules_of_token(api, token), prefix, services=services, vouched=vouched
+            ):
+                yield f"the token for {api.name} {gap}: {advice}"
     except Rejected as refusal:
         if not (vouched or refusal.status == ACLS_OFF or _is_older_and_open(api, refusal.status)):
             yield f"{api.name} has ACLs, and does not show what they hide from this caller: {advice}"
