@@ -1,4 +1,4 @@
-"""Reads configuration documents from this member's state, and runs jobs on them here or in a worker process."""
+"""Reads configuration documents from this member's state, and runs jobs on them on the event loop or in a worker."""
 
 from __future__ import annotations
 

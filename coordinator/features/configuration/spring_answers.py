@@ -35,7 +35,7 @@ _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
 
 
 def _as_in_java(properties: Properties) -> dict[str, Leaf]:
-    """Returns properties as Spring has them: an empty list is empty text, and an empty mapping does not exist."""
+    """Converts properties to Spring's form: empty lists become empty strings, and empty mappings are dropped."""
     return {
         name: "" if value is None or value == [] else value
         for name, value in properties.items()

@@ -464,7 +464,7 @@ class FlagApi:
         return explanation
 
     async def check_flag(self, call: HttpCall, query: FlagPath, body: bytes) -> FlagReview:
-        """Returns whether a text is a valid definition, and who would get which variant. Writes nothing."""
+        """Validates the flag definition in the body without writing it, and returns who would get which variant."""
         if len(body) > QUICK_BYTES:
             return await call.workers.run(
                 call.node.user, review_flag, query.key, body, limit_s=jobs.LIMIT_S
@@ -497,7 +497,7 @@ class FlagApi:
     async def change_flag(
         self, call: HttpCall, query: FlagChange, body: dict[str, Any]
     ) -> Reply[WrittenFlag]:
-        """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
+        """Changes fields of a flag's definition. The body is a JSON Merge Patch (RFC 7396), so null removes a field.
 
         `{"state": "DISABLED"}` makes every program use the default in its own code. Lowering `rollout.percent`, or
         setting it to 0, removes the scheduled steps. A flag that is switched off stays off; `targeting` then changes

@@ -72,7 +72,8 @@ class Backlog:
             # The webhook selects other keys now, so the offset does not tell which changes were delivered.
             return None
         self._drop(plan.offset)
-        # An operator who lowers the limit wants it to apply to the request that keeps failing.
+        # If an operator has lowered the size limit, don't repeat the oversized request, so that the new limit applies
+        # to a request that keeps failing.
         lowered = self._size_max < min(plan.change_bytes_max, len(request.body))
         return None if lowered else request
 
