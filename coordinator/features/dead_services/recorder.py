@@ -1,4 +1,4 @@
-"""Writes the records of dead services (`dead_services.py`), and deletes those that an operator dismisses."""
+"""Writes the records of dead services (`catalog/writing/dead_services.py`), and deletes dismissed records."""
 
 from __future__ import annotations
 

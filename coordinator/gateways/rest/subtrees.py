@@ -63,19 +63,36 @@ def _refused(reason: str, message: str) -> RequestError:
 
 
 class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
-    """What to copy. If both end with a slash, all keys below `from`; otherwise one key."""
+    """The source and the target of a copy or a rename.
 
-    source: Annotated[str, Meta(description="If it is UTF-8 text.")] | UnsetType = msgspec.field(
-        name="from", default=UNSET
-    )
+    If `from` and `to` both end with a slash, all keys below `from` are copied. Otherwise, one key is copied.
+    """
+
+    source: (
+        Annotated[str, Meta(description="The source key or path, if it is UTF-8 text.")] | UnsetType
+    ) = msgspec.field(name="from", default=UNSET)
     from_base64: str | UnsetType = UNSET
-    target: Annotated[str, Meta(description="Nothing may exist there.")] | UnsetType = (
-        msgspec.field(name="to", default=UNSET)
-    )
+    target: (
+        Annotated[
+            str,
+            Meta(
+                description="The target key or path. The request fails if any key already exists there."
+            ),
+        ]
+        | UnsetType
+    ) = msgspec.field(name="to", default=UNSET)
     to_base64: str | UnsetType = UNSET
-    move: Annotated[bool, Meta(description="Delete the old keys.")] = False
+    move: Annotated[
+        bool,
+        Meta(description="Delete the source keys, so that they are renamed instead of copied."),
+    ] = False
     revision: (
-        Annotated[Revision, Meta(description="Refuse if they have changed since this revision.")]
+        Annotated[
+            Revision,
+            Meta(
+                description="Refuse the request if the source keys have changed since this revision."
+            ),
+        ]
         | None
     ) = None
 
@@ -86,19 +103,30 @@ class Copied(Struct, kw_only=True):
     revision: int
     keys: int
     left_out: (
-        Annotated[int, Meta(description="Keys of sessions, which are not copied.")] | UnsetType
+        Annotated[
+            int,
+            Meta(
+                description="The number of keys that were not copied, such as keys that belong to sessions."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
 
 
 class Restore(Struct, kw_only=True, forbid_unknown_fields=True):
-    """Which version of a key to write again."""
+    """Names the earlier version of a key to restore."""
 
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
-    revision: Annotated[Revision, Meta(description="One at which the key had that version.")]
+    revision: Annotated[
+        Revision, Meta(description="A revision at which the key had the version to restore.")
+    ]
     replaces: Annotated[
         Revision,
-        Meta(description="The revision of the present version; 0: the key does not exist."),
+        Meta(
+            description="The key's current revision, or 0 if the key does not exist. The request fails if the "
+            "key is at another revision."
+        ),
     ]
 
 
@@ -114,30 +142,43 @@ class ExportQuery(Struct, kw_only=True):
     prefix: Prefix | None = None
     format: Annotated[
         Literal["json", "csv"],
-        Meta(description="`json`: a line of JSON for each key; `csv`: for spreadsheets."),
+        Meta(
+            description="The file format. `json` writes one line of JSON for each key, and `csv` is meant for "
+            "spreadsheets."
+        ),
     ] = "json"
 
 
 class SummaryQuery(Struct, kw_only=True):
-    """Which keys to count."""
+    """Parameters that select the keys to count."""
 
     prefix: Prefix | None = None
-    key: Annotated[bytes, Meta(description="One key, instead of `prefix`.")] | None = None
+    key: (
+        Annotated[bytes, Meta(description="Selects only this key. Give either `key` or `prefix`.")]
+        | None
+    ) = None
     since: (
         Annotated[Revision, Meta(description="Report the keys written after this revision.")] | None
     ) = None
 
 
 class ExportSummary(Struct, kw_only=True):
-    """What an export, a copy or a rename would include."""
+    """A summary of the keys that an export, a copy or a rename would include."""
 
     revision: int
     keys: Annotated[int, Meta(description="The number of all selected keys.")]
-    left_out: Annotated[int, Meta(description="How many of them an export or a copy leaves out.")]
-    movable: Annotated[bool, Meta(description="Whether all of them can be renamed.")]
-    written: Annotated[int, Meta(description="How many of them were written after `since`.")] = 0
+    left_out: Annotated[
+        int, Meta(description="The number of selected keys that an export or a copy leaves out.")
+    ]
+    movable: Annotated[bool, Meta(description="Whether all selected keys can be renamed.")]
+    written: Annotated[
+        int, Meta(description="The number of selected keys that were written after `since`.")
+    ] = 0
     first_written: Annotated[
-        list[str], Meta(description="The first few written keys, as text for display.")
+        list[str],
+        Meta(
+            description="The first few keys that were written after `since`, as text for display."
+        ),
     ]
 
 
@@ -145,12 +186,19 @@ class ImportQuery(Struct, kw_only=True):
     """Parameters for an import."""
 
     prefix: (
-        Annotated[bytes, Meta(description="Refuse keys that do not begin with this.")] | None
+        Annotated[
+            bytes,
+            Meta(
+                description="Refuse the import if it has a key that does not begin with this prefix."
+            ),
+        ]
+        | None
     ) = None
     replace: Annotated[
         bool,
         Meta(
-            description="Also delete the keys with the prefix that are not imported. Needs the line with the total."
+            description="Also delete the keys under `prefix` that are not in the file. An export must then include "
+            "its last line with the total, which shows that the file is complete."
         ),
     ] = False
     revision: (
@@ -171,13 +219,19 @@ class Imported(Struct, kw_only=True):
     written: int
     deleted: int
     left_out: (
-        Annotated[int, Meta(description="Keys of sessions or leases, which are not written.")]
+        Annotated[
+            int,
+            Meta(
+                description="The number of keys in the file that were not written, such as keys that belong to "
+                "sessions or leases."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
 
 class SubtreeApi:
-    """The endpoints. They carry all that belongs to a key, or refuse."""
+    """The endpoints for subtrees. They transfer each key with all its attributes, or refuse the request."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -193,7 +247,11 @@ class SubtreeApi:
         )
 
     def _may_import(self, node: UserNode, query: ImportQuery) -> None:
-        """Only the body shows whether the prefix is one of Consul's, so rights for either meaning pass."""
+        """Checks the caller's rights for an import before the body is read.
+
+        Only the body shows whether `prefix` is a plain prefix or a path among Consul's keys, so the right to either is
+        enough here.
+        """
         prefix = query.prefix or b""
         placed = with_prefix(in_consul(prefix, self._store.consul_prefix))
         if not node.rights.within(Access.WRITE, placed):
@@ -230,9 +288,9 @@ class SubtreeApi:
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
 
-        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Live
-        instances and locks in use are neither. If root copies definitions that act for other users, each of these
-        owners adds a revision.
+        The keys keep their ACLs, flags and sequence counters. Keys that belong to sessions can be renamed, but are not
+        copied. Live instances and locks in use are neither renamed nor copied. If root copies definitions that act with
+        other users' rights, such as webhooks, the copy takes one more revision for each of those users.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -286,10 +344,11 @@ class SubtreeApi:
         raise keys_changed()
 
     async def restore(self, call: HttpCall, body: Restore) -> Restored:
-        """Writes an earlier version of a key again, with its flags, and its ACL unless the present one allows less.
+        """Restores an earlier version of a key, including its flags.
 
-        An existing key stays in its session. A deleted one returns to its own, so not after that has ended. A key
-        with a TTL returns with its full TTL, if it was deleted less than that time ago.
+        The earlier ACL is restored, too, unless the current ACL is stricter. An existing key stays in its current
+        session. A deleted key returns to its former session; if that session has ended, the request fails with 412. As
+        an exception, a key with a TTL is restored with its full TTL if it was deleted less than one TTL ago.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))
@@ -315,8 +374,9 @@ class SubtreeApi:
     async def export(self, call: HttpCall, query: ExportQuery) -> web.StreamResponse:
         """Returns all keys with a prefix, as they are at one revision, with their ACLs, flags and sequence counters.
 
-        Keys that belong to sessions are left out, as they stand for what is running now. In CSV, text like `=1+1` stays
-        text, and values with a carriage return are in base64.
+        Keys that belong to sessions are left out, because they represent programs that are running now. In CSV, text
+        like `=1+1` is escaped so that spreadsheets don't run it as a formula, and values with a carriage return are
+        written in base64.
         """
         selector = with_prefix(query.prefix or b"")
         await call.read()
@@ -335,7 +395,10 @@ class SubtreeApi:
         return response
 
     async def summarise_export(self, call: HttpCall, query: SummaryQuery) -> ExportSummary:
-        """Counts keys, and those that an export leaves out: keys of sessions, locks and the cluster's own records."""
+        """Counts the selected keys, and how many of them an export would leave out.
+
+        An export leaves out keys that belong to sessions, locks, and the cluster's own records.
+        """
         node, selector = call.node, with_prefix(query.prefix or b"")
         if query.key is not None:
             if query.prefix is not None:
@@ -373,10 +436,11 @@ class SubtreeApi:
         yield writer.end(prefix)
 
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.
+        """Imports the keys of an export (JSON lines or CSV) in one revision.
 
-        It also reads the output of `consul kv export` and `etcdctl get -w json`. If root restores definitions that act
-        for other users, each of these owners adds a revision.
+        The body may also be the output of `consul kv export` or `etcdctl get -w json`, and may have any byte-order mark
+        and line endings. If root imports definitions that act with other users' rights, such as webhooks, the import
+        takes one more revision for each of those users.
         """
         node = call.node
         items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)
@@ -391,7 +455,8 @@ class SubtreeApi:
             present = read_all(node, selector) if query.replace else ()
             missing = [kv.key for kv in present if kv.key not in imported and self._is_pruned(kv)]
             if not all(key.startswith(reach) for key in missing):
-                # A reply has no warnings. So where `coordctl` would spare keys and warn, this refuses.
+                # `coordctl` would keep these keys and print a warning. This reply can't carry warnings, so refuse the
+                # import instead.
                 raise invalid(
                     "the file", f"covers only {_shown(reach)}, so delete only within that"
                 )
@@ -444,7 +509,7 @@ def _guard(plan: Plan, ascending: Sequence[bytes], revision: int) -> None:
 async def _parse(
     node: Node, content: bytes, query: ImportQuery, consul_prefix: bytes
 ) -> tuple[list[Item], bytes, bytes]:
-    """Returns the items of an export in order, the prefix, and its part in which keys may be deleted.
+    """Returns an export's sorted items, the import's prefix, and the prefix under which keys may be deleted.
 
     Raises RequestError.
     """
