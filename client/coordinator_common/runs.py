@@ -96,7 +96,10 @@ class Memory(NamedTuple):
 
     @property
     def removal(self) -> str:
-        """The cause with which the run's definition was deleted. It is empty if it still exists, or was overwritten."""
+        """The cause with which the run's definition was deleted.
+
+        It is empty if the definition still exists, or was overwritten.
+        """
         return self.later[0].cause if self.later else ""
 
     @property

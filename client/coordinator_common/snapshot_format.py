@@ -39,8 +39,9 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The author and the time of a change."""
 
     author: str
-    """The name of a user or of a client's certificate; `SYSTEM` for a member of the cluster. It is empty if it is
-    unknown.
+    """The name of a user or of a client's certificate, or `SYSTEM` for a cluster member.
+
+    It is empty if the author is unknown.
     """
     time_ms: int
     """Milliseconds since 1970. Stamps never decrease, unless the time was set back; see `stamp_time.py`."""

@@ -17,12 +17,15 @@ __all__ = ["flag", "name", "pairs", "port", "text", "texts", "timeout", "to_byte
 
 INT64_MAX = 2**63 - 1
 TIMEOUT_S_MAX = 1e8
-"""About three years. A larger timeout probably has the wrong unit, and is too large for some system functions."""
+"""The maximum timeout, about three years.
+
+A larger timeout probably has the wrong unit, and is too large for some system functions.
+"""
 NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:-]{0,127}")
 
 
 def shown(value: object) -> str:
-    """Returns a value for a message, in one short line."""
+    """Formats a value for an error message, as one short line."""
     try:
         line = repr(value)
     except ValueError:
@@ -49,7 +52,7 @@ def to_bytes(value: str | bytes, name: str) -> bytes:
 
 
 def text(value: str, name: str) -> str:
-    """Returns a text, which must be expressible in UTF-8."""
+    """Checks that a value is a string that can be encoded as UTF-8, and returns it."""
     if not isinstance(value, str):
         raise InvalidArgument(f"{name} is {shown(value)}, not text")
     to_bytes(value, name)
@@ -71,10 +74,10 @@ _decode = json.JSONDecoder(parse_float=_finite, parse_constant=_refuse).decode
 
 
 def json_object(value: bytes) -> dict[str, Any] | None:
-    """Returns the JSON object in the value of a key; None if there is none.
+    """Returns the JSON object in the value of a key, or None if the value is not a JSON object.
 
-    A byte order mark is ignored. Half of a surrogate pair becomes U+FFFD: JavaScript writes one when it cuts an emoji.
-    NaN and numbers beyond the range of floats are invalid, as for the server.
+    A byte order mark is ignored. A lone surrogate, which JavaScript writes when it cuts an emoji in half, becomes
+    U+FFFD. NaN and numbers beyond the range of floats are invalid, as they are in the server.
     """
     try:
         text = value.decode("utf-8-sig")
@@ -98,14 +101,14 @@ def name(value: str, kind: str) -> str:
 
 
 def texts(values: Iterable[str], name: str) -> tuple[str, ...]:
-    """Returns several texts. A single text is refused, not split into characters."""
+    """Checks a sequence of strings, and returns it as a tuple. A single string is refused, not split up."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise InvalidArgument(f"{name} is {shown(values)}, not a sequence of texts")
     return tuple(text(value, name) for value in values)
 
 
 def pairs(values: Mapping[str, str] | None, name: str) -> dict[str, str]:
-    """Returns a mapping of texts; an empty one for None."""
+    """Checks a mapping of strings to strings, and returns it as a dict. None becomes an empty dict."""
     if values is None:
         return {}
     if not isinstance(values, Mapping):
@@ -114,7 +117,7 @@ def pairs(values: Mapping[str, str] | None, name: str) -> dict[str, str]:
 
 
 def whole(value: int, name: str, at_least: int = 0, at_most: int = INT64_MAX) -> int:
-    """Returns a number between `at_least` and `at_most`."""
+    """Checks that a value is an integer between `at_least` and `at_most`, and returns it."""
     if type(value) is not int and (isinstance(value, bool) or not isinstance(value, int)):
         raise InvalidArgument(f"{name} is {shown(value)}, not a whole number")
     if not at_least <= value <= at_most:
@@ -126,7 +129,7 @@ def whole(value: int, name: str, at_least: int = 0, at_most: int = INT64_MAX) ->
 def port(value: int | str, name: str) -> int:
     """Returns the number of a port, which may also be given as text, as in environment variables.
 
-    The caller must check whether it is in the range of ports.
+    The caller must check whether the number is in the range of ports.
     """
     if not isinstance(value, str):
         return whole(value, name)
@@ -152,7 +155,7 @@ def no_coroutine(result: Any, name: str) -> Any:
 
 
 def flag(value: bool, name: str) -> bool:
-    """Returns True or False; 1 and 0 are also accepted."""
+    """Checks that a value is True, False, 1 or 0, and returns it as a boolean."""
     if value is False or value is True:
         return value
     if not isinstance(value, int) or value not in (0, 1):
@@ -161,14 +164,14 @@ def flag(value: bool, name: str) -> bool:
 
 
 def timeout(value: float, name: str = "timeout_s") -> float:
-    """Returns how long a call may take, in seconds: a finite number above 0."""
+    """Checks that a timeout is a number of seconds above 0 and at most `TIMEOUT_S_MAX`, and returns it."""
     if not wait(value, name) > 0:
         raise InvalidArgument(f"{name} is {shown(value)}, not more than 0 seconds")
     return value
 
 
 def wait(value: float, name: str = "timeout_s") -> float:
-    """Returns how long to wait for something, in seconds: a finite number, 0 to check only once."""
+    """Like `timeout`, but also accepts 0, which means checking once without waiting."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise InvalidArgument(f"{name} is {shown(value)}, not a number of seconds")
     if not 0 <= value <= TIMEOUT_S_MAX:

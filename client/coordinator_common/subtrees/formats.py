@@ -45,7 +45,7 @@ class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
     folder_base64: _Text = UNSET
     details: Raw = UNSET  # type: ignore[assignment]  # msgspec has no unions with Raw
     total: int | UnsetType = UNSET
-    """The number of keys. Only the last line, which has no key, has it, so that a truncated export is noticed."""
+    """The number of keys. This field appears only in the last line, so that a truncated export is noticed."""
     prefix: _Text = UNSET
     """The prefix that was exported, in the same line as `total`. Exports of earlier releases may lack it."""
     prefix_base64: _Text = UNSET
@@ -212,7 +212,8 @@ class ExportReader:
         return [None]
 
     def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
-        # The csv module's limit applies to the whole process, and its default is less than a value may have.
+        # Raise the csv module's limit, whose default is too small for large values. Never lower it, because it applies
+        # to the whole process.
         csv.field_size_limit(max(csv.field_size_limit(), CELL_LENGTH_MAX))
         rows = csv.reader(map(self._note_end, lines), delimiter=delimiter, strict=True)
         first = self.number

@@ -22,7 +22,7 @@ _TimeMs = Annotated[int, Meta(ge=0, lt=1 << 62)]
 
 
 class AclEntry(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """What an identity may do with a znode."""
+    """One entry of a znode's ACL: the permissions that an identity has."""
 
     perms: Annotated[int, Meta(ge=-(1 << 31), lt=1 << 31)]
     scheme: str
@@ -35,7 +35,7 @@ class ZnodeDetails(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unk
     acl: tuple[AclEntry, ...] = ()
     """The access control list. An empty list means that everybody may do everything."""
     sequence: _Int32 = 0
-    """The next sequence number of its children."""
+    """The sequence number that the next sequential child of the znode gets."""
     null: bool = False
     container: bool = False
     ttl_ms: Annotated[int, Meta(ge=0, lt=1 << 40)] = 0
@@ -74,13 +74,13 @@ NO_ZNODE = ZnodeDetails()
 
 
 class Item(Struct, frozen=True, gc=False):
-    """A key, or a folder, whose `value` is None."""
+    """A key or a folder. The `value` of a folder is None."""
 
     key: bytes
     value: bytes | None
     details: Details = NO_DETAILS
     session: int = 0
-    """The id of the session that owns the key, as the signed number that clients see; 0 if there is none."""
+    """The id of the session that owns the key, as the signed number that clients see, or 0 if there is none."""
     revision: int = 0
     """The revision of the last write to the key, in the cluster from which the item was read."""
 
@@ -99,7 +99,7 @@ class Item(Struct, frozen=True, gc=False):
         return Item(key, self.value, self.details, self.session, self.revision)
 
     def without_session(self) -> Item | None:
-        """Returns the item as it is after its session has ended; None if it is deleted with the session."""
+        """Returns the item as it is after its session has ended, or None if it is deleted with the session."""
         if not self.details.outlives_session:
             return None if self.session else self
         details = msgspec.structs.replace(self.details, outlives_session=False)
@@ -110,7 +110,7 @@ _decoder = msgspec.json.Decoder(Details)
 
 
 def encode_details(details: Details) -> bytes:
-    """Returns details as JSON; empty if there are none."""
+    """Encodes details as JSON. Returns empty bytes if all details have their default values."""
     return b"" if details is NO_DETAILS or details == NO_DETAILS else msgspec.json.encode(details)
 
 

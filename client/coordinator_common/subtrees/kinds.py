@@ -83,7 +83,7 @@ RESERVED = {
     WEBHOOKS + b"progress/": Kind.RECORD,
     WEBHOOKS: Kind.OWNED,
 }
-"""The kinds of keys without a session, by the first prefix that matches."""
+"""Maps reserved prefixes to the kind of their keys, for keys without a session. The first matching prefix applies."""
 
 _PREFIXES = tuple(RESERVED)
 _INSTANCE = re.compile(rb"/services/[^/]+/instances/")
@@ -125,12 +125,12 @@ def kind_of(item: Item) -> Kind:
 
 
 def row_of(item: Item) -> Row:
-    """Returns what may happen to a key."""
+    """Returns the row of `TABLE` that says which operations are allowed on a key."""
     return TABLE[kind_of(item)]
 
 
 def copy_of(item: Item) -> Item | None:
-    """Returns an item as an export or a copy contains it; None if the item is left out."""
+    """Returns an item as an export or a copy contains it, or None if the item is left out."""
     return item.without_session() if row_of(item).copied else None
 
 
@@ -164,6 +164,9 @@ def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/")
 
 
 def named_owner(key: bytes, value: bytes) -> str:
-    """Returns the owner named in a webhook's value; empty if none. It is only trusted if the cluster wrote the key."""
+    """Returns the owner named in a webhook's value, or an empty string if it names no owner.
+
+    The name is only trusted if the cluster itself wrote the key.
+    """
     owner = (json_object(value) or {}).get("owner") if key.startswith(WEBHOOKS) else None
     return owner if isinstance(owner, str) else ""

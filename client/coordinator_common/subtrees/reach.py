@@ -16,11 +16,11 @@ class Coverage:
     """The evidence in an export file, of any format, about which range of keys was exported."""
 
     stated: bytes | None = None
-    """The prefix that the file says it covers completely; None if the file doesn't say."""
+    """The prefix that the file says it covers completely, or None if the file doesn't say."""
     is_foreign: bool = False
     """Whether the file was written by the tools of Consul or etcd."""
     common: bytes | None = None
-    """The longest common prefix of all items; None if the file has no items."""
+    """The longest common prefix of all items, or None if the file has no items."""
     copies_keys: bool = False
     """Whether any key is of a kind that is copied."""
 
@@ -32,7 +32,7 @@ class Coverage:
     def reach(
         self, prefix: bytes, selected: bytes | None = None, *, renamed: bool = False
     ) -> bytes | None:
-        """Returns the part of `prefix` in which keys that the file lacks may be deleted; None if no key may be deleted.
+        """Returns the part of `prefix` in which keys that the file lacks may be deleted, or None if there is none.
 
         `selected` is the common prefix of the items under `prefix`, for a file that may have other items, too.
         `renamed` says that the keys are imported under another prefix, whose neighbouring keys the file knows nothing
