@@ -135,3 +135,9 @@ async def test_keys_that_others_write_during_the_first_copy_stay(size) -> None:
         assert refused == {"'both'": str(taken("it"))}
         found = [other.node.state.get(b"/consul/" + key).value for key in (b"a", b"both")]
         assert found == [value, b"own"]
+
+
+def test_vouching_for_a_token_covers_a_missing_rule_but_no_denial():
+    rules = understood('key "denied/a" { policy = "deny" }')
+    gaps = gaps_in(rules, "denied/", services=False, vouched=True)
+    assert list(gaps) == ['is denied key "denied/a"']
