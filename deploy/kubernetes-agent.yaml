@@ -7,7 +7,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: coordinator-agent
-  # No other level allows the machine's network and folders, so the agents don't share the nodes' namespace.
+  # Only this Pod Security level allows hostNetwork and hostPath, so the agents get a namespace of their own.
   labels: {pod-security.kubernetes.io/enforce: privileged}
 ---
 apiVersion: v1
@@ -56,7 +56,7 @@ spec:
       - operator: Exists
       securityContext:
         seccompProfile: {type: RuntimeDefault}
-      # Kubernetes creates a folder of the machine for root.
+      # Kubernetes creates a hostPath folder with root as its owner, so this container gives it to the agent's user.
       initContainers:
         - name: own-data
           image: registry.example/coordinator
@@ -106,6 +106,6 @@ spec:
           configMap: {name: coordinator-agent}
         - name: certificate
           hostPath: {path: "/etc/coordinator/agent", type: Directory}
-        # The id of the host and its registrations outlast the pod.
+        # The data is on the machine, so that the host's id and registrations outlast the pod.
         - name: data
           hostPath: {path: /var/lib/coordinator-agent, type: DirectoryOrCreate}

@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/name: coordinator
 spec:
   clusterIP: None
-  # No node is ready until it has found the others.
+  # Publish unready pods too, because a node becomes ready only after it has found the other nodes.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: coordinator}
   ports:
@@ -71,9 +71,9 @@ metadata:
     app.kubernetes.io/name: coordinator
 spec:
   serviceName: coordinator-nodes
-  # This must agree with COORDINATOR_CLUSTER. Another number does not change the members.
+  # This number must agree with COORDINATOR_CLUSTER. Changing it does not add or remove members of the cluster.
   replicas: 3
-  # A single node has no majority, so it would never be ready, and the second would never start.
+  # Start all pods at once. Otherwise the second pod would wait for the first, which can't be ready without a majority.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: coordinator}
@@ -85,7 +85,7 @@ spec:
         checksum/settings: a1b1e78746ef2065efcc7b6c6932576a62b0e4a7b47a9e298877b18c450515e7
     spec:
       automountServiceAccountToken: false
-      # The variables for the service `coordinator` would begin like those of settings.
+      # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
       enableServiceLinks: false
       securityContext:
         fsGroup: 10001
@@ -122,7 +122,7 @@ spec:
               value: "coordinator-0=coordinator-0.coordinator-nodes.$(NAMESPACE).svc:2380,\
                 coordinator-1=coordinator-1.coordinator-nodes.$(NAMESPACE).svc:2380,\
                 coordinator-2=coordinator-2.coordinator-nodes.$(NAMESPACE).svc:2380"
-            # A pod of another namespace may get the address of one of these.
+            # The token keeps clusters apart if a pod of another namespace gets a former address of one of these pods.
             - {name: COORDINATOR_CLUSTER_TOKEN, value: $(NAMESPACE)}
             # This is set when a member is added or replaced, so that a pod without data joins the others.
             - name: COORDINATOR_REJOIN
@@ -145,7 +145,7 @@ spec:
             httpGet: {path: /livez, port: monitoring}
             periodSeconds: 2
             failureThreshold: 300
-          # It does not depend on the others: a restart would not bring back a majority.
+          # Liveness does not depend on the other nodes, because a restart would not bring back a majority.
           livenessProbe:
             httpGet: {path: /livez, port: monitoring}
             periodSeconds: 10
@@ -153,8 +153,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: monitoring}
-            # An update continues when the old address of a pod has left DNS caches, which is after 30 s by default.
-            # Before Kubernetes 1.34, minReadySeconds has no effect with Parallel.
+            # This delay pauses a rolling update until the pod's old address has expired from DNS caches (30 s by
+            # default). minReadySeconds can't be used: before Kubernetes 1.34, it has no effect with Parallel.
             initialDelaySeconds: 30
             periodSeconds: 2
             timeoutSeconds: 2
@@ -171,7 +171,7 @@ spec:
               - ALL
             readOnlyRootFilesystem: true
           volumeMounts:
-            # A subPath would keep renewed certificates from the pod.
+            # Don't use subPath here, because the pod would not see renewed certificates.
             - {name: certificates, mountPath: /etc/coordinator, readOnly: true}
             - {name: data, mountPath: /var/lib/coordinator}
             - {name: backups, mountPath: /var/backups/coordinator}

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class AuthStub(object):
-    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in the
-    metadata key `token`, or a client certificate whose common name is the user's. All methods but Login and Status, and
-    GetUser and GetRole for the caller's own, then need the role root.
+    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
+    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     def __init__(self, channel):
@@ -150,9 +150,9 @@ class AuthStub(object):
 
 
 class AuthServicer(object):
-    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in the
-    metadata key `token`, or a client certificate whose common name is the user's. All methods but Login and Status, and
-    GetUser and GetRole for the caller's own, then need the role root.
+    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
+    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     def Login(self, request, context):
@@ -420,9 +420,9 @@ def add_AuthServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Auth(object):
-    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in the
-    metadata key `token`, or a client certificate whose common name is the user's. All methods but Login and Status, and
-    GetUser and GetRole for the caller's own, then need the role root.
+    """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
+    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     @staticmethod

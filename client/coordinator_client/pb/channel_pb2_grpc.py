@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class ChannelStub(object):
-    """Messages for everyone who has subscribed at that moment. They are stored nowhere, and each subscriber gets each message
-    at most once. The messages of a publisher keep their order.
+    """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
+    nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """
 
     def __init__(self, channel):
@@ -54,8 +54,8 @@ class ChannelStub(object):
 
 
 class ChannelServicer(object):
-    """Messages for everyone who has subscribed at that moment. They are stored nowhere, and each subscriber gets each message
-    at most once. The messages of a publisher keep their order.
+    """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
+    nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """
 
     def Publish(self, request, context):
@@ -107,8 +107,8 @@ def add_ChannelServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Channel(object):
-    """Messages for everyone who has subscribed at that moment. They are stored nowhere, and each subscriber gets each message
-    at most once. The messages of a publisher keep their order.
+    """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
+    nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """
 
     @staticmethod

@@ -155,8 +155,9 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def FinalizeUpgrade(self, request, context):
-        """Switches the cluster to the newest format, although the setting `hold_format` holds it back. Earlier releases refuse
-        the data folders from then on. Refused while a member is down or not upgraded; safe to repeat.
+        """Switches the cluster to the newest format, even if the setting `hold_format` prevents the automatic switch. Earlier
+        releases refuse the data folders from then on. The call is refused while a member is down or not upgraded. It is
+        safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -52,7 +52,7 @@ class DeadServicesServicer(object):
     """
 
     def List(self, request, context):
-        """Returns those that the caller may discover.
+        """Returns the dead services that the caller may discover.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -114,16 +114,16 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def History(self, request, context):
-        """Returns the versions of a key: what it was, who changed it, and when. They reach back to the last compaction; those
-        of configuration documents and flags as far as the archive keeps them.
+        """Returns the versions of a key: its values, who changed it, and when. They reach back to the last compaction. The
+        versions of configuration documents and flags reach back as far as the archive keeps them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Sizes(self, request, context):
-        """Returns how much of the state the keys below each prefix take, a page at a time. Keys that the user may not read are
-        left out. Each key is measured when its turn comes, so the result is not that of one revision.
+        """Returns how much space in the state the keys below each prefix take, a page at a time. Keys that the user may not
+        read are left out. The keys are measured one after the other, so the result does not describe a single revision.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

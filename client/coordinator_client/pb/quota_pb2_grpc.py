@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class QuotasStub(object):
-    """Limits that operators set for a prefix or a user, and who uses what.
+    """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 
     def __init__(self, channel):
@@ -58,7 +58,7 @@ class QuotasStub(object):
 
 
 class QuotasServicer(object):
-    """Limits that operators set for a prefix or a user, and who uses what.
+    """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 
     def SetQuota(self, request, context):
@@ -76,14 +76,16 @@ class QuotasServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListQuotas(self, request, context):
-        """Returns the caller's own quota, and those of the prefixes that it may read; with the role root, all.
+        """Returns the caller's own quota, and the quotas of the prefixes that the caller may read. A caller with the role
+        root gets all quotas.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Usage(self, request, context):
-        """Returns what the caller uses; with the role root, what all users do. Never waits for a quorum.
+        """Returns the caller's resource usage. A caller with the role root gets the usage of all users. Never waits for a
+        quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -121,7 +123,7 @@ def add_QuotasServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Quotas(object):
-    """Limits that operators set for a prefix or a user, and who uses what.
+    """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 
     @staticmethod

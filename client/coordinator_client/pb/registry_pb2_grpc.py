@@ -100,7 +100,7 @@ class RegistryServicer(object):
 
     def Hold(self, request, context):
         """Registers an instance for as long as the call is open; the member opens and renews its session. When the call
-        fails, ends or is silent for 5 s, make it again at the next member (docs/reference/services.md).
+        fails, ends or is silent for 5 s, repeat the call on the next member (docs/reference/services.md).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -137,8 +137,8 @@ class RegistryServicer(object):
 
     def Follow(self, request, context):
         """Returns the endpoints that a caller should use: the whole list, at once and after each change. A slow caller gets
-        only the newest list. A message comes at least every 2 seconds. A member that is cut off ends the call, and no call
-        begins with older data than an earlier one had, on whichever member, unless it has `allow_stale`.
+        only the newest list. A message comes at least every 2 seconds. A member that is cut off ends the call. Unless
+        `allow_stale` is set, a call never begins with older data than an earlier call got, even from another member.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -152,8 +152,8 @@ class RegistryServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DrainMachine(self, request, context):
-        """Sets all instances on a machine to draining, or ends that (docs/reference/machines.md). It is safe to repeat.
-        Check `error` in the response: the call itself also succeeds if only some instances were changed.
+        """Sets all instances on a machine to draining, or ends their draining (docs/reference/machines.md). It is safe to
+        repeat. Check `error` in the response: the call itself also succeeds if only some instances were changed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

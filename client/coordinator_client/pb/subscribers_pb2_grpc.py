@@ -26,8 +26,9 @@ if _version_not_supported:
 
 
 class SubscribersStub(object):
-    """Tells who uses services, from the open watches and recent lookups on all members. `GET /subscribers/{service}` and
-    `GET /dependencies` of the HTTP API return the same, and describe the rights and the fields.
+    """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
+    /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
+    describes the rights and the fields.
     """
 
     def __init__(self, channel):
@@ -49,8 +50,9 @@ class SubscribersStub(object):
 
 
 class SubscribersServicer(object):
-    """Tells who uses services, from the open watches and recent lookups on all members. `GET /subscribers/{service}` and
-    `GET /dependencies` of the HTTP API return the same, and describe the rights and the fields.
+    """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
+    /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
+    describes the rights and the fields.
     """
 
     def List(self, request, context):
@@ -89,8 +91,9 @@ def add_SubscribersServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Subscribers(object):
-    """Tells who uses services, from the open watches and recent lookups on all members. `GET /subscribers/{service}` and
-    `GET /dependencies` of the HTTP API return the same, and describe the rights and the fields.
+    """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
+    /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
+    describes the rights and the fields.
     """
 
     @staticmethod

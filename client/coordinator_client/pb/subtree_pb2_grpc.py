@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class SubtreesStub(object):
-    """Reads and writes keys with all that belongs to them, a page at a time: for tools that copy, move and restore them.
+    """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
+    restore keys.
     """
 
     def __init__(self, channel):
@@ -53,7 +54,8 @@ class SubtreesStub(object):
 
 
 class SubtreesServicer(object):
-    """Reads and writes keys with all that belongs to them, a page at a time: for tools that copy, move and restore them.
+    """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
+    restore keys.
     """
 
     def ReadSubtree(self, request, context):
@@ -64,8 +66,8 @@ class SubtreesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def WriteSubtree(self, request, context):
-        """Writes or deletes keys, in one revision. It leaves out those that it can't write whole, and says why. It is safe to
-        repeat.
+        """Writes or deletes keys, in one revision. Keys that can't be written with all their metadata are skipped, and the
+        response says why. The call is safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -105,7 +107,8 @@ def add_SubtreesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Subtrees(object):
-    """Reads and writes keys with all that belongs to them, a page at a time: for tools that copy, move and restore them.
+    """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
+    restore keys.
     """
 
     @staticmethod

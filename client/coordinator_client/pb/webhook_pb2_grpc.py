@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class WebhooksStub(object):
-    """Webhooks send changes of keys to a URL. Users see and change their own, and the role root all of them.
+    """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
+    change all webhooks.
     """
 
     def __init__(self, channel):
@@ -68,7 +69,8 @@ class WebhooksStub(object):
 
 
 class WebhooksServicer(object):
-    """Webhooks send changes of keys to a URL. Users see and change their own, and the role root all of them.
+    """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
+    change all webhooks.
     """
 
     def Create(self, request, context):
@@ -90,7 +92,8 @@ class WebhooksServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Change(self, request, context):
-        """Pauses or resumes a webhook, or gives it another URL. Ends a wait that its target asked for.
+        """Pauses or resumes a webhook, or gives it another URL. Also ends a delay that the target requested with
+        `Retry-After`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -104,7 +107,7 @@ class WebhooksServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """A request that is under way may still arrive.
+        """Deletes a webhook. A request that is under way may still reach the target.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -152,7 +155,8 @@ def add_WebhooksServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Webhooks(object):
-    """Webhooks send changes of keys to a URL. Users see and change their own, and the role root all of them.
+    """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
+    change all webhooks.
     """
 
     @staticmethod
