@@ -1,4 +1,4 @@
-"""The command `coordctl`, described in docs/guides/coordctl.md. It needs the extra `cli` of this distribution."""
+"""The command `coordctl`, described in docs/guides/coordctl.md. It needs the optional dependencies `cli`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(EXIT_USAGE)
-    # grpc reads this when it is imported. Its own log messages would only repeat our errors.
+    # Silence grpc, which reads this variable when it is imported. Its own log messages would only repeat our errors.
     environment.set_default("GRPC_VERBOSITY", "NONE")
     # Ctrl-C during the imports ends the program without a traceback.
     interrupted = signal.getsignal(signal.SIGINT)

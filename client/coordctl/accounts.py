@@ -312,7 +312,7 @@ def get_role(name: str) -> None:
 
 
 def typed_services(keys: dict[str, Any]) -> dict[str, str]:
-    """Maps the portable name of each service in --register and --discover to the name that the user typed."""
+    """Maps the portable (normalized) name of each service in --register and --discover to the name as typed."""
     return {portable_service(name): name for name in (*keys["register"], *keys["discover"])}
 
 

@@ -23,7 +23,7 @@ def key(value: str | bytes) -> bytes:
 
 
 def text(value: str) -> str:
-    """Returns an argument that must be UTF-8."""
+    """Returns the argument unchanged. Raises BadParameter if it is not UTF-8."""
     if not is_utf8(value):
         raise click.BadParameter(f"{visible(value)} is not UTF-8")
     return value

@@ -152,13 +152,13 @@ def problems_json(logs: list[Log]) -> dict[str, Any]:
 
 
 def time_text(time_ms: int) -> str:
-    """Returns a time in UTC."""
+    """Formats milliseconds since 1970 as an ISO 8601 time in UTC."""
     time = datetime(1970, 1, 1) + timedelta(milliseconds=time_ms)
     return time.isoformat(timespec="milliseconds") + "Z"
 
 
 def entry_json(found: Found) -> dict[str, Any]:
-    """Returns an entry with the fields of the log, and the name of its node."""
+    """Returns an entry as JSON, with the same fields as in the log file plus the name of its node."""
     node, entry = found
     shown: dict[str, Any] = {"time": time_text(entry.time_ms), "node": node, "event": entry.event}
     for name in ("user", "client", "action"):
@@ -177,7 +177,7 @@ def entry_json(found: Found) -> dict[str, Any]:
 
 
 def entry_row(found: Found) -> tuple[object, ...]:
-    """Returns an entry for the table."""
+    """Returns the table row of an entry."""
     node, entry = found
     what = [entry.action] if entry.action else []
     if entry.HasField("selector"):

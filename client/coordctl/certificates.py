@@ -28,7 +28,7 @@ PAUSE_S = 0.1
 
 @click.group()
 def cert() -> None:
-    """Revokes certificates on all nodes. `coordinator certs` creates them."""
+    """Revokes certificates on all nodes. To create certificates, use `coordinator certs`."""
 
 
 @cert.command(
@@ -41,8 +41,8 @@ def cert() -> None:
     type=arguments.text,
     multiple=True,
     metavar="HEX",
-    help="Revoke the certificate with this serial number, as openssl prints it. Use this if the file is lost. The "
-    "number matches certificates from every CA.",
+    help="Revoke the certificate with this serial number, as openssl prints it. Use this option if the certificate's "
+    "file is lost. The number matches certificates from every CA.",
 )
 @click.option(
     "--force",
@@ -95,7 +95,7 @@ def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> No
 @cert.command("list")
 @shared_options
 def list_revoked() -> None:
-    """Lists the certificates that `revoke` has revoked."""
+    """Lists the certificates that `cert revoke` has revoked."""
     with options().connect() as client:
         kvs = _stored(client)
     found = [

@@ -79,7 +79,7 @@ def add(name: str, peer_address: str) -> None:
 @click.argument("peer_address", type=arguments.text, required=False)
 @shared_options
 def replace(member: str, peer_address: str | None) -> None:
-    """Removes a member that lost its data, and adds a learner with its name.
+    """Removes a member that lost its data, and adds a learner (a non-voting member) with the same name.
 
     PEER_ADDRESS defaults to the old member's address. Afterwards, start the node with an empty data folder and
     --rejoin; it becomes a voter when it has caught up. A majority of the voters must be running.
@@ -189,7 +189,7 @@ def move_leader(target: str | None) -> None:
     options().printer.result({"leader_name": leader}, f"leader {leader}")
 
 
-@click.group(short_help="Completes an upgrade that has kept the old format.")
+@click.group(short_help="Completes an upgrade by switching to the new data format.")
 def upgrade() -> None:
     """Completes an upgrade in which the setting hold_format has kept the cluster on the old data format."""
 
@@ -223,7 +223,7 @@ PROGRESS_PERIOD_S = 0.5
 
 @click.group()
 def snapshot() -> None:
-    """Saves backups, for `coordinator restore`."""
+    """Saves backups that `coordinator restore` can restore."""
 
 
 @snapshot.command("save", short_help="Saves the state of the cluster to a file.")

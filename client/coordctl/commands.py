@@ -123,7 +123,7 @@ class _ByTask(KnowsHabits, ErrorExits):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
-        # Programs that read the help find the commands below this heading.
+        # Keep the usual heading, because programs that parse the help look for the commands below it.
         formatter.write_paragraph()
         formatter.write_heading("Commands")
         for heading, names in TASKS.items():

@@ -1,4 +1,4 @@
-"""Shell completion of keys, services, instances and members, which asks the cluster."""
+"""Completes keys, services, instances and members in the shell, with names that it fetches from the cluster."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def _from_cluster(find: Find) -> Complete:
-    """Makes a function for `shell_complete`. It asks for no password, and offers nothing after an error."""
+    """Turns `find` into a `shell_complete` callback that never prompts for a password, and ignores errors."""
 
     @functools.wraps(find)
     def complete(context: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
@@ -63,8 +63,9 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
             # Skips the rest of a folder.
             after = max(kv.key, kv.key[:end] + b"\xff") if end else kv.key
         more = page.more
-    # A shell inserts the common prefix of all candidates, plus a space if there is only one. So add a candidate to
-    # prevent a wrong insertion if the list is incomplete, and the space after a single folder.
+    # A shell inserts the common prefix of all candidates, plus a space if there is only one. So add an extra candidate
+    # in two cases: if the list is incomplete, because its common prefix may be too long, and if the only candidate is a
+    # folder, because no space should follow it.
     if more:
         found[prefix] = prefix
     elif len(found) == 1:
@@ -94,7 +95,10 @@ def members(client: Client, context: click.Context, typed: str) -> Iterable[str]
 
 
 class Bash(BashComplete):
-    """Completion for bash that, unlike click's, does not split words at colons, and quotes what it inserts."""
+    """Completion for bash that quotes what it inserts.
+
+    Unlike click's own completion, it does not split words at colons, so endpoints such as host:port stay whole.
+    """
 
     source_template = """\
 %(complete_func)s() {

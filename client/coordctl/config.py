@@ -59,7 +59,7 @@ def _profile_option(command: Any) -> Any:
         metavar="TEXT",
         default=DEFAULT_PROFILE,
         show_default=True,
-        help="The profile of the document.",
+        help="The profile that the document applies to, such as dev or prod.",
     )(command)
 
 
@@ -132,7 +132,7 @@ def list_documents(application: str | None) -> None:
     )
 
 
-@config.command(short_help="Prints the values that a program gets, and their sources.")
+@config.command(short_help="Prints a program's merged settings and their sources.")
 @click.argument("application", type=arguments.text)
 @click.option(
     "-p",
@@ -194,7 +194,10 @@ def show(
 @click.argument("application", type=arguments.text)
 @shared_options
 def faults(application: str) -> None:
-    """Lists programs that can't use the newest documents or lack values for placeholders, and why."""
+    """Lists the programs of APPLICATION that have reported a configuration error.
+
+    Such a program can't use the newest documents, or has no value for a placeholder in them.
+    """
     with options().connect() as client:
         kvs = client.range(faults_of(application), prefix=True).kvs
     reports = (json_object(kv.value) for kv in kvs)
@@ -280,7 +283,7 @@ def put(application: str, file: BinaryIO, profile: str, label: str, format: str 
 
 
 def _find_document(client: Client, application: str, profile: str, label: str) -> KeyValue:
-    """Returns the only document of a profile and label. Raises InvalidArgument."""
+    """Returns the document with this profile and label. Raises InvalidArgument unless there is exactly one."""
     found = [
         kv
         for kv in _read(client, application)

@@ -60,7 +60,7 @@ def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
 
 
 def _batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields all changes that are kept, the oldest first."""
+    """Yields all of an application's changes that are still in history, oldest first."""
     try:
         versions = client.history(prefix_of(application), prefix=True)
     except InvalidArgument:
@@ -117,14 +117,17 @@ def history(application: str) -> None:
     )
 
 
-@click.command(short_help="Prints what differs between two revisions.")
+@click.command(short_help="Compares two revisions of an application's configuration.")
 @click.argument("application", type=arguments.text)
 @click.argument("before", type=arguments.number)
 @click.argument("after", type=arguments.number, default=0)
 @_document_option
 @shared_options
 def diff(application: str, before: int, after: int, document: bytes | None) -> None:
-    """Prints how an application's configuration differs between two revisions. AFTER defaults to the current one."""
+    """Prints how an application's configuration differs between the revisions BEFORE and AFTER.
+
+    AFTER defaults to the current revision.
+    """
     _check_document(application, document)
     with options().connect() as client:
         found = differences(

@@ -13,7 +13,7 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_common.contexts import FIELDS, FILES, NAME, ContextFile, find_context
 
 
-@click.group(short_help="Stores how to connect to a cluster under a name.")
+@click.group(short_help="Saves a cluster's connection settings under a name.")
 def context() -> None:
     """Stores the endpoints, certificates and user of a cluster under a name, for --context."""
 
@@ -62,7 +62,7 @@ def use(name: str | None) -> None:
 @context.command("list")
 @shared_options
 def list_contexts() -> None:
-    """Lists the contexts."""
+    """Lists the contexts (saved connection settings), and marks the default context."""
     stored, out = ContextFile(), printer()
     found = sorted(stored.contexts.items())
     if out.as_json:

@@ -41,9 +41,10 @@ _LINE_END = re.compile(rb"\r?\n")
 def edit(key: bytes) -> None:
     """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
 
-    The key keeps its session, ACL and flags, and the value keeps its line endings. If the value had no final newline, a
-    newline added by the editor is removed. Feature flags, configuration documents and service definitions are validated
-    before they are written. If the write fails, your text is kept in a file, which the error names.
+    The key keeps its session, ZooKeeper ACL and Consul flags, and the value keeps its line endings. If the value had no
+    final newline, a newline added by the editor is removed. Feature flags, configuration documents and service
+    definitions are validated before they are written. If the write fails, your text is kept in a file, which the error
+    names.
     """
     with options().connect() as client:
         found = client.range(key)
@@ -93,7 +94,7 @@ def _run_editor(file: Path) -> None:
         )
     editor = editor or "vi"
     with left_to_child():
-        # As in git, the variable is a command of the shell, such as `code --wait`.
+        # As in git, the variable is a shell command, such as `code --wait`.
         if sys.platform == "win32":
             code = subprocess.call(f'{editor} "{file}"', shell=True)
         else:
@@ -131,7 +132,8 @@ def _warn_of_effects(client: Client, old: KeyValue, value: bytes, revision: int)
 
 def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) -> PutResult:
     """Writes a value if the key is still at the version that was read. Raises CoordinatorError."""
-    # Revisions mean nothing in another cluster, and the editor may have been open for days.
+    # Check that the cluster was not replaced while the editor was open, which may have been for days. The old revision
+    # would mean nothing in another cluster.
     if client.range(old.key, keys_only=True).cluster_id != cluster_id:
         raise errors.ClusterMismatch(
             "the cluster was recreated or restored, so nothing was written"

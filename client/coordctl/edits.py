@@ -36,7 +36,7 @@ def session_of(client: Client, key: str | bytes) -> int:
 def put_keeping_session(
     client: Client, key: str | bytes, value: str | bytes, *, prev: bool = False
 ) -> PutResult:
-    """Writes a key, which stays in its session if it has one. Warns where that can't be ensured."""
+    """Writes a key and keeps it in its session, if it has one. Warns if the key may have lost its session."""
     name = to_bytes(key, "key")
     for _ in range(ATTEMPTS_MAX):
         try:

@@ -139,8 +139,8 @@ def show_written(
     """Prints the result of a write.
 
     `stopped` says why the write has stopped the flag's schedule. `gets` describes the variants that users get after the
-    flag was switched on or off. `reduced` describes them if a new definition has taken the `on` variant away from some
-    users.
+    flag was switched on or off. `reduced` is the same kind of description, and is given if a new definition has taken
+    the `on` variant away from some users.
     """
     printer = options().printer
     details = {"stopped": stopped, "switched_off": stays_off, "gets": gets or reduced}
@@ -241,9 +241,9 @@ def put(name: str, definition: str | None) -> None:
 
     Without DEFINITION, creates a boolean flag with the variants `on` and `off`, whose default is `off`.
 
-    A flag that was switched off stays off, and a stopped schedule restarts only if the definition changes the schedule.
-    But the definition overwrites the changes of `flag on` and `flag rollout`, and the command tells you if users lose
-    the `on` variant.
+    A flag that was switched off stays off, and a stopped rollout schedule restarts only if the definition changes the
+    schedule. But the definition overwrites the changes of `flag on` and `flag rollout`, and the command tells you if
+    users lose the `on` variant.
     """
     with options().connect() as client:
         if definition is None:
@@ -315,7 +315,7 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 @click.option(
     "--resume",
     is_flag=True,
-    help="Restart a stopped schedule, with those of its steps that are above PERCENT.",
+    help="Restart the rollout's stopped schedule. Only the scheduled steps above PERCENT will run.",
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
@@ -390,7 +390,7 @@ def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
 
 
 def read_value(text: str) -> Any:
-    """Returns the value of an attribute."""
+    """Parses the value of an attribute as JSON, or returns it as text if it is not JSON."""
     try:
         return read_json(text)
     except InvalidDocument:
@@ -409,7 +409,7 @@ def delete(name: str) -> None:
     show_written(name, result.revision)
 
 
-@flag.command("import", short_help="Writes the flags of a file in flagd's format.")
+@flag.command("import", short_help="Imports flags from a file in flagd's format.")
 @click.argument("file", type=click.File("rb"))
 @shared_options
 def import_flags(file: BinaryIO) -> None:
@@ -464,7 +464,7 @@ def import_flags(file: BinaryIO) -> None:
 
 
 def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
-    """Writes flags that are too large for one request."""
+    """Writes flags in several transactions, because together they are too large for one request."""
     parts: list[list[Put]] = [[]]
     size_bytes = 0
     for each in puts:
@@ -474,8 +474,8 @@ def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
             size_bytes = len(each.value)
         parts[-1].append(each)
     for part in parts:
-        # Check all parts before writing any. Without conditions, `otherwise` never runs, but its rights and limits are
-        # checked.
+        # Check all parts before writing any. In a transaction without conditions, the `otherwise` branch never runs,
+        # but the cluster still checks it against the user's rights and the limits.
         client.txn().otherwise(*part).commit()
     for number, part in enumerate(parts):
         try:
@@ -497,8 +497,8 @@ def report_left_out(descriptions: Iterable[str]) -> None:
 def export(file: str) -> None:
     """Prints all flags in flagd's format, or saves them to FILE with mode 600.
 
-    Rollouts are converted to targeting rules. Their scheduled steps and gates are left out, and listed on standard
-    error.
+    Rollouts are converted to targeting rules. Their scheduled steps and gates (conditions that stop a rollout) are left
+    out, and listed on standard error.
     """
     with options().connect() as client:
         table = read_flags(client)

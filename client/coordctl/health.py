@@ -28,11 +28,15 @@ STYLES = {"critical": "bold red", "warning": "yellow", "info": "", "ok": "green"
 
 EXIT_CODES = {"ok": 0, "warning": 1, "critical": 2}
 EXIT_UNKNOWN = 3
-"""These are the codes of Nagios's plugins, which most monitoring systems understand."""
+"""`doctor` uses the exit codes of Nagios plugins, which most monitoring systems understand."""
 
 
 @click.command(short_help="Shows the status of every member.")
-@click.option("--digest", is_flag=True, help="Also show the digest of each member's state.")
+@click.option(
+    "--digest",
+    is_flag=True,
+    help="Also show a hash of each member's state, for comparing the members.",
+)
 @shared_options
 def status(digest: bool) -> None:
     """Shows the status of every member, and says if there is no majority.
@@ -157,7 +161,7 @@ def doctor() -> None:
 
 
 def without_members(answers: list[Answer]) -> Diagnosis:
-    """Returns the diagnosis if no endpoint has listed the members. Raises the error of a node that refused."""
+    """Returns the diagnosis "no node answers". Raises CoordinatorError instead if a node answered or refused."""
     for each in answers:
         if isinstance(each.status, MemberStatus):
             raise errors.Unavailable(f"{each.address} did not list the members in time: try again")

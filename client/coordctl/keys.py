@@ -41,7 +41,7 @@ from coordinator_common.printing import visible
 from coordinator_common.subtrees.reach import EVERYTHING
 
 PAGE_KEYS_MIN = 256
-"""Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""
+"""The number of keys in the first page. Pages grow to PAGE_KEYS_MAX while their values stay below PAGE_SIZE_BYTES."""
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
@@ -99,8 +99,8 @@ def put(
 ) -> None:
     """Writes a key. If VALUE is missing or -, the value is read from standard input.
 
-    If standard input is empty, - writes an empty value; a missing VALUE writes nothing and exits with 2. Put -- before
-    arguments that begin with a dash: put -- KEY -5
+    If standard input is empty, a VALUE of - writes an empty value, but without VALUE the command writes nothing and
+    exits with 2. Put -- before arguments that begin with a dash: put -- KEY -5
     """
     if ttl_s is not None and session is not None:
         raise click.UsageError("give either --ttl or --session, not both")
@@ -302,14 +302,14 @@ def ls(path: bytes, revision: int, local: bool) -> None:
 
 
 def on_terminal() -> bool:
-    """Returns whether somebody would see a question, and could answer it."""
+    """Returns whether a prompt is possible, which needs standard input and standard error to be terminals."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def confirm_deleting_everything(client: Client, prefix: bytes) -> int | None:
-    """Raises RequestRefused unless the user agrees.
+    """Asks whether to delete all keys with the prefix. Raises RequestRefused unless the user agrees.
 
-    Returns the revision at which the question counted the keys, or None if the user may not read them.
+    Returns the revision at which the keys were counted for the prompt, or None if the user may not read them.
     """
     try:
         found = client.range(prefix, prefix=True, count_only=True)
@@ -361,7 +361,9 @@ def written_since(client: Client, prefix: bytes, revision: int) -> bool:
 @click.command("del")
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option(
-    "--prefix", is_flag=True, help="Delete all keys that start with KEY, in one revision."
+    "--prefix",
+    is_flag=True,
+    help="Delete all keys that start with KEY, in one revision unless --in-parts is given.",
 )
 @click.option("--prev", is_flag=True, help="Also print the deleted keys and values.")
 @click.option(
@@ -545,7 +547,10 @@ def history_row(version: KeyVersion) -> tuple[object, ...]:
 @click.argument("file", type=click.File("rb"), default="-")
 @shared_options
 def txn(file: BinaryIO) -> None:
-    """Runs a transaction. FILE, or standard input, contains it as JSON; docs/reference/scripting.md has the format."""
+    """Runs a transaction.
+
+    The transaction is read as JSON from FILE or standard input. docs/reference/scripting.md describes the format.
+    """
     try:
         nested = parse(file.read())
     except TransactionError as error:

@@ -68,8 +68,9 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     type=float,
     default=KILL_AFTER_S,
     show_default=True,
-    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. If the lock is "
-    "about to expire, this delay is limited to a fifth of --ttl.",
+    help="Seconds to wait between SIGTERM and SIGKILL when ending COMMAND because the lock is lost, or ending "
+    "processes that COMMAND has left behind. If the lock is about to expire, this delay is limited to a fifth of "
+    "--ttl.",
 )
 @click.option(
     "--kill-daemons",
@@ -149,7 +150,7 @@ def lock(
 
 
 def _require_program(program: str) -> None:
-    """Exits as a shell would if the program can't be run, so that this host leaves the job to the others."""
+    """Exits as a shell would if the program can't be run, so that another host can take the lock and run the job."""
     if shutil.which(program):
         return
     exists = os.path.exists(program) if os.sep in program else shutil.which(program, os.F_OK)

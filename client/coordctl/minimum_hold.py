@@ -4,8 +4,9 @@ Before the holder starts its command, it adds a *hold* to the lock's queue: the 
 Other clients treat the hold as an ordinary contender, and writing it needs no additional permission. The key belongs to
 a session that nobody renews, and whose TTL is the minimum time.
 
-An election or an outage starts that TTL again, which could make the next scheduled run find the lock taken. So a run
-with a minimum time does not queue behind holds. It compares the time in their keys with the cluster's time instead.
+An election or an outage starts that TTL again, which could make the next scheduled run find the lock taken. So
+`--hold-at-least` does not wait for the keys of earlier holds to expire. It treats a hold as over once the cluster's
+time has passed the time in the hold's key.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ LABEL = b"write-until-"
 
 
 class _IgnoringHolds(lock_rules.Exclusive):
-    """The rule of an exclusive lock whose contender waits for all earlier keys except holds."""
+    """The queueing rule of an exclusive lock, changed so that a contender does not wait for holds."""
 
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> lock_rules.Wait | None:
         programs = [kv for kv in ahead if not kv.key.startswith(prefix + LABEL)]
@@ -65,7 +66,7 @@ class MinimumHold:
                 return
             except errors.SessionNotFound:
                 # If the minimum time has passed, the command needs no hold. Otherwise the leader has ended the session
-                # because its key came too late, and the hold needs another session.
+                # because no key was attached to it in time, and the hold needs another session.
                 if time.monotonic() >= needed_until_s:
                     return
             except BaseException:

@@ -35,7 +35,10 @@ from coordinator_common.tls import NOT_CONNECTED, VARIABLES
 TIMEOUT_S_DEFAULT = 5.0
 
 COMPARE_S, COMPARE_READING_S = 1.0, 0.25
-"""How long the check that all endpoints serve one cluster waits: normally, and for a command in READING."""
+"""How long the check that all endpoints serve one cluster waits for an endpoint that does not answer.
+
+The shorter time applies to the commands in READING.
+"""
 READING = (
     *("get", "ls", "list", "show", "status", "history", "watch", "subscribe"),
     *("services", "subscribers", "channels", "members", "top", "du", "audit"),
@@ -86,7 +89,7 @@ TLS_OPTIONS = {
     "key_file": ("--key", "Private key of the client certificate (PEM)."),
     "server_name": (
         "--server-name",
-        "Name in the nodes' certificates, if it is not the host in --endpoints.",
+        "The host name to expect in the nodes' certificates, if it differs from the host in --endpoints.",
     ),
 }
 """The option for each field of `Tls`, and its help text."""
@@ -271,7 +274,7 @@ def shared_options(command: CommandT) -> CommandT:
                 callback=_remember,
                 help=f"{meaning}  [default: ${VARIABLES[name]}]",
             )
-            # The help lists the option of the last decorator first.
+            # Reverse the order, because the help lists the option that is added last at the top.
             for name, (option, meaning) in reversed(TLS_OPTIONS.items())
         ),
         click.option(
@@ -327,7 +330,10 @@ def shared_options(command: CommandT) -> CommandT:
 
 
 def prefer_own(command: click.Command) -> None:
-    """Removes the shared options that a command defines itself. They can still be given before its name."""
+    """Removes each shared option whose name the command uses for an option of its own.
+
+    The shared option can still be given before the command's name.
+    """
     own = {name for each in command.params if each.callback is not _remember for name in each.opts}
     command.params = [
         each
@@ -343,7 +349,8 @@ class ErrorExits(click.Group):
         try:
             return super().main(*arguments, **options)
         except OSError as error:
-            # For example, standard output goes to a full disk. This covers the output of --help, too.
+            # For example, standard output goes to a full disk. The error is caught here, so that the output of --help
+            # is covered too.
             drop_output()
             place = f" {error.filename}" if error.filename else ""
             print_error(f"can't {'use' if place else 'print the result'}{place}: {error.strerror}")
@@ -353,14 +360,14 @@ class ErrorExits(click.Group):
         try:
             return super().invoke(context)
         except errors.CoordinatorError as error:
-            # There are no options if the error is about the context.
+            # The `Options` object is missing if the error came from loading the context.
             known = context.obj if isinstance(context.obj, Options) else None
             print_error(str(error) if known is None else error_message(error, known.endpoints))
             context.exit(exit_code(error))
         except click.NoSuchOption as error:
             command = error.ctx.command_path if error.ctx else "coordctl"
             if error.option_name.startswith("--") and not command.endswith(" put"):
-                # Probably a mistyped option rather than a key.
+                # Keep click's message, because the word is probably a mistyped option rather than a key.
                 raise
             raise click.UsageError(
                 f"{error.format_message()} Put -- before arguments that begin with a dash, as in: "

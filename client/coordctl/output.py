@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 TABLE_PART_ROWS = 1000
 """The number of rows that are formatted together. Columns may become wider from one batch of rows to the next."""
 CELL_LENGTH_MAX = 200
-"""Tables show this many characters of a value."""
+"""Tables show at most this many characters of a value."""
 PADDED_WIDTH_MAX = 48
 """A cell that is wider than this shifts only its own row, and does not widen the column."""
 GAP = "  "
@@ -145,7 +145,7 @@ def key(name: bytes) -> str:
 
 
 def name_json(name: bytes) -> str:
-    """Returns a part of a key for JSON: as text if it is UTF-8, otherwise in the spelling of `key`."""
+    """Returns a part of a key for JSON: as plain text if that is unambiguous UTF-8, or else quoted as by `key`."""
     try:
         plain = name.decode()
     except UnicodeDecodeError:
@@ -155,7 +155,7 @@ def name_json(name: bytes) -> str:
 
 def cell(value: bytes) -> str:
     """Returns a value for a table: like `text`, but a long value is cut, and its size is added."""
-    # A character takes at most four bytes.
+    # Decode only as many bytes as the cell can show. A character takes at most four bytes.
     shown = text(value[: CELL_LENGTH_MAX * 4 + 4])
     if len(shown) <= CELL_LENGTH_MAX:
         return shown

@@ -1,4 +1,4 @@
-"""Passwords that a user types, or that come from a file. They never appear on a command line or in a message."""
+"""Reads passwords from the terminal or a file, so that they appear neither on a command line nor in a message."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ password_file = click.option(
 
 
 def read_password(file: BinaryIO | None, question: str, *, new: bool = False) -> str:
-    """Returns the password in the first line of a file, or else of standard input, which may be a terminal.
+    """Returns the first line of `file` as a password. Without a file, it prompts or reads standard input.
 
     With `new`, a terminal prompts twice, because a typo would otherwise go unnoticed.
     """

@@ -26,10 +26,10 @@ Span = tuple[bytes, bytes]
 
 
 def layout_of(client: Client) -> Layout:
-    """Returns the prefixes of the cluster's znodes and Consul keys. Members that run 0.2.0 don't report them."""
+    """Returns the prefixes of the cluster's znodes and Consul keys. Release 0.2.0 does not report them."""
     try:
         reports = [each.vitals.settings for each in examine(client).members if each.vitals]
-    except errors.RequestRefused:  # 0.1.0 does not know the method
+    except errors.RequestRefused:  # Release 0.1.0 lacks this gRPC method.
         reports = []
     return {name: each[name] for each in reports for name in LAYOUT if name in each}
 
@@ -112,7 +112,7 @@ def _quoted(key: bytes) -> str:
 
 
 def permission_json(permission: Permission) -> output.Json:
-    """Returns a permission for JSON."""
+    """Returns a permission as a JSON object."""
     end = {} if permission.prefix else output.field("range_end", permission.range_end)
     return {
         "access": permission.access.value,
@@ -126,7 +126,7 @@ def permission_json(permission: Permission) -> output.Json:
 
 
 def keys_options(command: CommandT) -> CommandT:
-    """Adds the options that name keys, which `chosen` reads."""
+    """Adds the options that select keys, such as --prefix and --app. Pass their values to `chosen`."""
     for purpose in reversed(PURPOSES):
         kind = arguments.key if purpose is purposes.CONFIG else arguments.text
         named: dict[str, Any] = {"type": kind, "multiple": True, "metavar": purpose.metavar}
@@ -151,7 +151,7 @@ class Chosen:
     named: list[tuple[Purpose, str]]
 
     def layout(self, client: Client) -> Layout:
-        """Returns the key layout. It asks the cluster only if a named purpose depends on the layout."""
+        """Returns the prefixes of znodes and Consul keys. Asks the cluster only if a given option needs them."""
         patterns = "".join(part.pattern for purpose, _ in self.named for part in purpose.parts)
         return layout_of(client) if any(name in patterns for name in LAYOUT) else LAYOUT
 

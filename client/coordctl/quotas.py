@@ -1,4 +1,4 @@
-"""Commands on quotas, and `top`, which shows who uses what."""
+"""The commands `quota` and `top`, which limit and show the use of resources."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ CommandT = TypeVar("CommandT", bound=Callable[..., None])
 
 
 def count(value: str) -> int | str:
-    """Returns a limit, or NONE."""
+    """Parses a limit, which is a whole number or the word `none`."""
     return NONE if value == NONE else arguments.number(value)
 
 
 def size(value: str) -> int | str:
-    """Returns a limit in bytes, which may have a unit, or NONE."""
+    """Parses a size limit, which is a number of bytes with an optional unit, or the word `none`."""
     if value == NONE:
         return NONE
     found = re.fullmatch(r"([0-9]{1,19}) ?([a-z]*)", value.lower())
@@ -60,13 +60,13 @@ def named(command: CommandT) -> CommandT:
 
 
 def owner_of(kind: str, name: bytes) -> tuple[bytes, str]:
-    """Returns the prefix and the user of a quota, one of them empty."""
+    """Returns the prefix and the user of a quota. Only the part that `kind` names is set; the other is empty."""
     if kind == "prefix":
         return name, ""
     return b"", arguments.text(name.decode(errors="surrogateescape"))
 
 
-@click.group(short_help="Limits what a prefix or a user may use.")
+@click.group(short_help="Sets resource limits for key prefixes and users.")
 def quota() -> None:
     """Limits the keys below a prefix, and the sessions, watches and writes of a user."""
 
@@ -166,7 +166,7 @@ def quota_rows(found: Quota) -> Iterator[tuple[object, ...]]:
 
 
 def cell(resource: str, amount: int | None) -> int | str | None:
-    """Returns an amount of a resource for a table."""
+    """Formats an amount of a resource as a table cell."""
     return size_text(amount) if amount is not None and resource.endswith("_bytes") else amount
 
 
@@ -192,7 +192,7 @@ def top(sort: str, limit: int) -> None:
     Without the role root, you see only your own usage. The write rate is measured over one second.
     """
     with options().connect() as client:
-        client.usage()  # Fails with the reason if no node serves this user.
+        client.usage()  # Fail early with a clear error if no node serves this user.
         before = ask(client, addresses(client))
         time.sleep(RATE_PERIOD_S)
         after = ask(client, list(before))

@@ -1,4 +1,7 @@
-"""Finds the readable names of services. Keys and machine-readable fields have portable names, which may be hashes."""
+"""Finds the names under which services were registered, for display.
+
+Keys and machine-readable fields hold a normalized form instead, called the portable name, which may be a hash.
+"""
 
 from __future__ import annotations
 

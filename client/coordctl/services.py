@@ -65,7 +65,7 @@ START_WAIT_S = 1.0
 STOP_WAIT_S = 0.25
 """How long `register` waits for the cluster to list the instance as draining before it passes a signal on anyway."""
 HISTORY_S_MAX = 3.0
-"""How long `services` searches history for the last instance of a service."""
+"""How long `services` searches history for the removal of a service's last instance."""
 HISTORY_POLL_S = 0.05
 REMOVALS = {
     Cause.SESSION_CLOSED: "its program deregistered or ended",
@@ -96,7 +96,7 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     type=float,
     default=1.0,
     show_default=True,
-    help="Seconds until the instance is removed after its connection is lost.",
+    help="Seconds until the instance is removed after coordctl has lost its connection to the cluster.",
 )
 @click.option(
     "--no-grace",
@@ -323,8 +323,8 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
     Dead services, which have lost all their instances through failures, are listed first, followed by the services that
-    are down. If NAME has no instances, the error says when and why its last instance was removed, unless that history
-    was compacted.
+    are down, which means that no instance is healthy and some are critical. If NAME has no instances, the error says
+    when and why its last instance was removed, unless that history was compacted.
     """
     if count is not None and not watch:
         raise click.UsageError("--count needs --watch")
@@ -417,7 +417,7 @@ def last_removal(client: Client, name: str) -> Event | None:
     """Returns the last delete of one of a service's definitions, or None if history does not reveal it in time."""
     prefix, ends_s = f"{service_prefix(name)}{DEFINITIONS}/", time.monotonic() + HISTORY_S_MAX
     newest = client.range(prefix, prefix=True, limit=1).revision
-    # The first revision can't be a delete.
+    # Start after revision 1, which can't be a delete.
     seen, last = 1, None
     while seen < newest and time.monotonic() < ends_s:
         try:
@@ -610,7 +610,9 @@ def set_state(service: str, instance: str, status: str, note: str) -> None:
 @click.command()
 @click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("addresses", nargs=-1, type=arguments.text, metavar="[ADDRESS:PORT…]")
-@click.option("--off", is_flag=True, help="Remove all proxies; callers find the instances again.")
+@click.option(
+    "--off", is_flag=True, help="Remove all proxies, so that lookups return the instances again."
+)
 @shared_options
 def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
     """Publishes proxies of a service. Lookups of SERVICE then return the proxies instead of its instances.

@@ -20,7 +20,7 @@ from coordctl.signals import wait_for_signal
 from coordinator_client import Session, SessionRecord
 
 WITHOUT_TTL_S = 100 * 365 * 86_400
-"""The TTL of a session that Consul's clients opened without one."""
+"""The TTL that the cluster stores for a session that a Consul client opened without a TTL."""
 
 
 @click.group()
@@ -29,7 +29,13 @@ def session() -> None:
 
 
 @session.command("open")
-@click.option("--ttl", type=float, default=60.0, show_default=True, help="TTL in seconds.")
+@click.option(
+    "--ttl",
+    type=float,
+    default=60.0,
+    show_default=True,
+    help="Seconds until the session ends if it gets no keep-alive.",
+)
 @click.option(
     "--grace", type=float, help="Seconds until the session ends after its connection is lost."
 )

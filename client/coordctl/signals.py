@@ -1,4 +1,4 @@
-"""How commands wait for signals, and end because of them."""
+"""Helpers with which commands wait for signals and shut down when a signal arrives."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from types import FrameType
 from coordinator_client import errors
 
 POLL_S = 0.2
-"""How long it may take to notice a signal, because a signal does not interrupt a wait for another thread."""
+"""The interval for polling for signals. Polling is needed because a signal does not interrupt a wait for a thread."""
 
 
 def named(names: str) -> tuple[int, ...]:
@@ -62,7 +62,7 @@ def raising_on_signal() -> contextlib.AbstractContextManager[None]:
 def dying_of_signal() -> Iterator[None]:
     """If Ended or Ctrl-C ends the block, this process dies of that signal.
 
-    An exit code would tell a shell that Ctrl-C was handled, and its script would go on.
+    A normal exit would tell the calling shell that Ctrl-C was handled, and the shell's script would continue.
     """
     try:
         yield
@@ -75,7 +75,7 @@ def dying_of_signal() -> Iterator[None]:
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
-        sys.exit(128 + number)  # The first process of a container survives the signal.
+        sys.exit(128 + number)  # Reached on Windows, and as PID 1, which survives the signal.
 
 
 @contextlib.contextmanager

@@ -30,7 +30,7 @@ def _bytes_of(size: PrefixSize) -> int:
 
 
 class Measurement:
-    """The sizes of prefixes, fetched page by page. The attributes are complete after the iteration."""
+    """Iterates over the sizes of prefixes, fetched page by page. The totals are complete after the iteration."""
 
     def __init__(self, client: Client, request: SizesRequest) -> None:
         self._client = client

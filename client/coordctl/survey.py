@@ -51,7 +51,7 @@ class Survey:
 def survey(client: Client, *, digest: bool = False) -> Survey:
     """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer.
 
-    The other endpoints are only asked who they are.
+    The other endpoints are only asked for their status, to detect nodes of another cluster.
     """
     asker = _Asker(client, digest)
     members = asker.members()
@@ -99,7 +99,7 @@ def _foreign_nodes(
     for each in answers:
         if isinstance(status := each.status, MemberStatus):
             listed = status.member_id in ids
-            # A cluster has no id until its first election.
+            # Fall back to the member id, because a cluster has no id until its first election.
             same = status.cluster_id == own_id if status.cluster_id and own_id else listed
             if not same and (listed or each.address in endpoints):
                 found[each.address] = status
@@ -197,7 +197,7 @@ class _Asker:
         try:
             examined = self._call(address, calls.EXAMINE, cluster_pb2.ExamineRequest())
             return Answer(address, status, examination_in(examined))
-        except (errors.CoordinatorError, msgspec.ValidationError):  # 0.1.0 does not know the method
+        except (errors.CoordinatorError, msgspec.ValidationError):  # 0.1.0 lacks this method.
             return Answer(address, status)
 
     def _call(
@@ -243,7 +243,8 @@ def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examinati
     cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
     reports: dict[int, Vitals] = {}
     for each in (each for examination in examinations for each in examination.members):
-        # A node of an earlier version passes on only the fields that it knows.
+        # Prefer a report that has settings, because a node of an earlier release passes on only the fields that it
+        # knows.
         known = reports.get(each.id, Vitals())
         if each.vitals and each.vitals.complete and (each.vitals.settings or not known.settings):
             reports[each.id] = each.vitals

@@ -1,4 +1,4 @@
-"""Validates an edited value in the same way as the command of the feature that owns the key.
+"""Validates a value from `coordctl edit` with the same rules as the dedicated command, such as `flag put`.
 
 Schemas are not checked here, because the nodes check them on every write.
 """

@@ -34,7 +34,7 @@ def webhook() -> None:
     "start",
     type=arguments.number,
     metavar="REVISION",
-    help="The first revision to deliver.  [default: the next one]",
+    help="The first revision to deliver.  [default: the cluster's next revision]",
 )
 @shared_options
 def add(

@@ -25,9 +25,9 @@ from coordinator_common.xds import (
 ONE_NAME = "give --server a name with the addresses of all nodes, or that of a load balancer"
 
 
-@click.group(short_help="Lets gRPC programs find and balance services.")
+@click.group(short_help="Sets up discovery and load balancing for gRPC programs.")
 def xds() -> None:
-    """Lets gRPC programs in any language find and balance services, with targets like xds:///payments."""
+    """Sets up discovery and load balancing for gRPC programs in any language, with targets like xds:///payments."""
 
 
 @xds.command(short_help="Prints the bootstrap file for gRPC programs.")

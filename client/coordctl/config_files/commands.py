@@ -145,7 +145,7 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
 # --- push -------------------------------------------------------------------------------------------
 
 
-@click.command(short_help="Writes the documents of a folder in one transaction.")
+@click.command(short_help="Uploads a folder of documents in one transaction.")
 @click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
@@ -279,7 +279,7 @@ def _without_files(
 
 
 def _review(client: Client, changes: Collection[Change], stored: Stored, dry_run: bool) -> None:
-    """Prints warnings; ends the command if a document does not fit its schema."""
+    """Prints warnings; ends the command if a document violates its schema."""
     after: dict[str, dict[bytes, bytes]] = defaultdict(dict)
     for key, value in (stored.entries | {each.key: each.after for each in changes}).items():
         if value is not None and (place := place_of(key.removesuffix(NEXT.encode()))):
@@ -333,7 +333,7 @@ def _commit(
 # --- pull -------------------------------------------------------------------------------------------
 
 
-@click.command(short_help="Saves the documents to a folder.")
+@click.command(short_help="Downloads configuration documents to a folder.")
 @click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--prune",

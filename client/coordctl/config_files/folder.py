@@ -21,7 +21,7 @@ UNMENTIONED = ("*.md", "readme*", "license*", "codeowners")
 
 @dataclass
 class Folder:
-    """A folder as it was when it was read."""
+    """The contents of a local folder at the time of `read_folder`."""
 
     root: Path
     patterns: Sequence[str] = ()
@@ -33,7 +33,7 @@ class Folder:
     links: list[PurePosixPath] = field(default_factory=list)
     """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
-    """The documents that the user wants to be ignored."""
+    """The paths of the documents that match an `--exclude` pattern."""
 
     def is_excluded(self, path: PurePosixPath) -> bool:
         """Returns whether a path is to be ignored, whether or not it exists."""
@@ -54,7 +54,7 @@ class Folder:
         return [str(name) for part in parts if (name := part.get("spring.application.name"))]
 
     def check_writable(self, path: PurePosixPath) -> None:
-        """Raises OSError if a file would be outside of the folder, or replace something that is not a document."""
+        """Raises OSError if a file would lie outside the folder, or would replace a link or a non-document."""
         target = self.root / path
         if not target.parent.resolve().is_relative_to(self.root.resolve()):
             raise OSError(errno.EINVAL, "a link leads out of the folder", str(target))

@@ -1,8 +1,8 @@
 """Maps the files of a Spring Cloud Config repository to configuration documents, without I/O.
 
 A name such as `orders-api.yml` is ambiguous: it can be the application `orders-api`, or the profile `api` of `orders`.
-Spring decides that when a program asks. Coordinator must store the file under one key, so it decides from the other
-files and from the stored documents.
+Spring resolves the ambiguity for each request, which names the application. Coordinator must store the file under one
+key, so it decides from the other files and from the stored documents.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ USUAL_PROFILES = frozenset(
 )
 """Names that are treated as profiles without further evidence."""
 NEUTRAL_FOLDERS = frozenset({"config", "configs", "shared", "common", "src", "main", "resources"})
-"""Folders that are not named after an application."""
+"""Common folder names that are never taken for the name of an application."""
 OTHER_TOOLS = (
     "*.schema.json",
     "compose.y*ml",
@@ -180,7 +180,9 @@ def name_files(
     stored: Collection[Place],
     label: str,
 ) -> dict[Place, PurePosixPath]:
-    """Returns new paths for documents, which `match_files` reads correctly for this cluster and for an empty one.
+    """Chooses a path for each document that has no file yet.
+
+    `match_files` maps each path back to its document, whether the folder is pushed to this cluster or to an empty one.
 
     The paths are in the top folder, unless a name could be misread there. `beside` has the existing files.
     """

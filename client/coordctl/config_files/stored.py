@@ -27,7 +27,7 @@ class Stored:
         return {key: kv.value for key, kv in self.kvs.items()}
 
     def documents(self, label: str) -> dict[Place, KeyValue]:
-        """Returns the documents with a label."""
+        """Returns the documents that have the given label."""
         return {
             place: kv
             for key, kv in self.kvs.items()

@@ -2,8 +2,8 @@
 
 The command normally stays in the caller's process group, so that the terminal and the shell treat it as they would
 without coordctl. It gets a process group of its own, which `job_control.py` manages, in three cases: if an interactive
-shell would have given it one, if SIGTERM must not reach it at once, or if the system has no other way to find its
-children.
+shell would have given it one, if SIGTERM must be delayed (as for a drain), or if the system has no other way to find
+the command's children.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ REQUESTS_TO_END = (signal.SIGTERM, *FROM_KEYBOARD)
 
 POLL_S = 0.1
 LINGER_S = 0.5
-"""How long processes may outlive the command before they get SIGTERM: a `tee` still has to write its last lines."""
+"""How long processes may outlive the command before they get SIGTERM, so that a `tee` can write its last lines."""
 KILL_AFTER_S = 5.0
 KILL_S = 0.05
-"""The time that is allowed for killing all processes."""
+"""How long before the deadline SIGKILL is sent, so that all processes are dead by the deadline."""
 LEFT_BEHIND = "ending the processes that the command has left behind"
 SETSID_ADVICE = "; run a server in the foreground, or start with setsid what should go on"
 NAMED_MAX = 100
@@ -89,8 +89,8 @@ class Child:
         `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
 
         `variables` are added to the environment. All processes get SIGTERM when `may_run` returns False or the command
-        has ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long
-        the processes may take.
+        has ended, and SIGKILL `kill_after_s` seconds later. A SIGTERM from outside is only passed on; following it with
+        SIGKILL is left to its sender.
 
         `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
         process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGTERM
@@ -119,7 +119,7 @@ class Child:
         self._terminated = self._terminated_other_groups = False
         self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
         self.cut_short = False
-        """Whether `may_run` has ever returned False, or the time has run out."""
+        """Whether `may_run` has ever returned False, or the deadline from `remaining_s` has caused a SIGTERM."""
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
@@ -202,7 +202,7 @@ class Child:
             before_end, self._before_end = self._before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
         elif number in REQUESTS_TO_END:
-            # Some programs survive SIGQUIT: Java only prints its threads.
+            # Skip the callback for SIGQUIT, which some programs survive: Java only prints its threads.
             if self._on_request_to_end is not None and number != signal.SIGQUIT:
                 self._on_request_to_end()
                 self._on_request_to_end = None

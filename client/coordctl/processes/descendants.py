@@ -37,7 +37,7 @@ def adopt_orphans(enabled: bool) -> None:
 
 
 def visible() -> bool:
-    """Returns whether there is a /proc of Linux, with the process ids that this process uses."""
+    """Returns whether Linux's /proc is mounted, and belongs to this process's PID namespace."""
     return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
 
 

@@ -141,7 +141,7 @@ class Job:
         descendants.send([-self.id, *groups, *(each.id for each in found)], signal.SIGKILL)
 
     def has_ended(self) -> bool:
-        """Whether the keeper has ended, or only has daemons left."""
+        """Returns whether the keeper has exited, or all its remaining descendants are spared daemons."""
         self.survivors = []
         if self._keeper_ended or not self.spares_daemons:
             return self._keeper_ended
@@ -154,7 +154,7 @@ class Job:
 
 
 def _as_bytes(text: str) -> str:
-    """Returns one character for each byte, as the keeper's Python may use another encoding."""
+    """Returns a string's bytes decoded as Latin-1, because the keeper's Python may use another encoding."""
     return os.fsencode(text).decode("latin-1")
 
 
@@ -177,16 +177,16 @@ def started(
 ) -> Iterator[Job]:
     """Starts a command with further environment variables. An exception in the block kills all its descendants.
 
-    Another thread calls `on_signal` with each signal that the command sends to its parent, and with SIGCHLD when `poll`
-    has news. Without `shared_group`, the command gets a process group of its own. With `terminal`, the new group
-    replaces this process's group in the terminal's foreground.
+    Another thread calls `on_signal` with each signal that the command sends to its parent, and with SIGCHLD whenever
+    there is a new event for `poll`. Without `shared_group`, the command gets a process group of its own. With
+    `terminal`, the new group replaces this process's group in the terminal's foreground.
     """
     settings = [
         f"{name}={text}" for name, text in {**environment.given(), **variables}.items() if name
     ]
     others = {each.id for each in descendants.find(os.getpid())}
     with contextlib.ExitStack() as stack:
-        # If the signal were ignored, the keeper's exit code would be lost.
+        # Reset SIGCHLD, because the keeper's exit code would be lost if that signal were ignored.
         stack.callback(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_DFL))
         ours, theirs = map(stack.enter_context, socket.socketpair())
         with theirs, all_blocked() as blocked:

@@ -19,7 +19,7 @@ NEEDS_TERMINAL = named("SIGTTIN SIGTTOU")
 
 
 def started_alone() -> bool:
-    """Returns whether this process is a whole job on a terminal, not part of a script or a pipeline."""
+    """Returns whether this process was started directly from a terminal, not from a script or in a pipeline."""
     return os.getpgrp() == os.getpid() and all(map(os.isatty, (0, 1, 2)))
 
 
@@ -66,7 +66,7 @@ class JobControl:
         self._job.signal_own_group(signal.SIGTSTP)
 
     def follow_stop(self, number: int) -> bool:
-        """Stops this process too if a signal of job control has stopped the command; returns whether to `resume`."""
+        """Suspends this process too if job control has stopped the command. Returns whether to call `resume`."""
         suspending, self._suspending = self._suspending, False
         needs_terminal = number in NEEDS_TERMINAL and self._terminal is not None
         if needs_terminal:
@@ -107,7 +107,7 @@ def controlling(job: Job) -> Iterator[JobControl]:
             stack.callback(os.close, terminal)
         except OSError:
             terminal = None
-        # From the background, this process must still be able to print, and to take the terminal back.
+        # Ignore SIGTTOU, so that this process can print and take the terminal back while it is in the background.
         stack.callback(signal.signal, signal.SIGTTOU, signal.signal(signal.SIGTTOU, signal.SIG_IGN))
         control = JobControl(job, terminal)
         stack.callback(control.finish)

@@ -5,7 +5,8 @@ them at a deadline that coordctl must keep extending. The keeper blocks signals 
 it is not stopped or killed together with that group. It runs without site-packages.
 
 Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
-the arguments of `_start`. The keeper sends pairs of an event and a number.
+the arguments of `_start`. The keeper sends pairs of an event name and a number, such as a process id, a wait status or
+a signal.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ POLL_S = 0.1
 
 
 def open_descriptors() -> list[int]:
-    """Returns the file descriptors that a program would inherit."""
+    """Returns the file descriptors that a child process would inherit."""
     try:
         numbers = list(map(int, os.listdir("/dev/fd")))
     except OSError:
@@ -104,7 +105,7 @@ class Keeper:
                     os.close(number)
 
     def _collect(self) -> bool:
-        """Collects the children that have ended; returns whether any process is left."""
+        """Reaps the children that have exited; returns whether any process is left."""
         with contextlib.suppress(ChildProcessError):
             while (change := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
                 if change[0] == self._command:

@@ -1,6 +1,6 @@
 """Reads the keys of a backup, without the server and with little memory.
 
-A backup has the keys as of the last compaction, and the changes since.
+A backup contains the keys as of the last compaction, followed by all later changes.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def _unknown() -> InvalidDocument:
 
 
 class _Checked:
-    """Reads a file up to its trailer, which has the checksum."""
+    """Reads a file without its trailer. `finish` verifies the content against the checksum in the trailer."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file

@@ -65,15 +65,15 @@ _delete = click.option(
 _whole_prefix = click.option(
     "--whole-prefix",
     is_flag=True,
-    help="Let --delete remove keys anywhere below the destination prefix, even outside the range that the source "
-    "covers.",
+    help="Let --delete remove keys anywhere below the destination prefix, even if the source file covers only a part "
+    "of that prefix, or the destination is the whole store.",
 )
 _to = click.option(
     "--to",
     type=arguments.key,
     shell_complete=completion.keys,
     metavar="PREFIX",
-    help="Rename the keys by replacing their selected prefix with this prefix.",
+    help="Rename the keys: replace the prefix by which they were selected with this prefix.",
 )
 
 
@@ -187,8 +187,8 @@ def export(
 ) -> None:
     """Writes all keys with a prefix to FILE or standard output, as they are at one revision.
 
-    The export includes ACLs, flags and sequence counters. Keys that belong to a session are left out. FILE appears only
-    when it is complete. Exits with 3 if there are no such keys.
+    The export includes ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left out.
+    FILE appears only when it is complete. Exits with 3 if there are no such keys.
     """
     report, writer = Report(), ExportWriter(as_csv=as_csv)
     if from_file and file != "-" and os.path.realpath(file) == os.path.realpath(from_file):
@@ -243,7 +243,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
         yield stream
 
 
-@click.command("import", short_help="Writes the keys of an export or a backup.")
+@click.command("import", short_help="Imports keys from an export or a backup.")
 @click.argument("file", type=click.Path(readable=False))
 @click.option(
     "--prefix",
@@ -327,9 +327,9 @@ def cp(
 ) -> None:
     """Copies a key, or all keys below FROM if both FROM and TO end with a slash. All keys are read at one revision.
 
-    The copies keep their ACLs, flags and sequence counters. Keys that belong to a session are left out. With
-    --revision, TO may equal FROM, which restores the keys from that revision. If the command is interrupted, run it
-    again.
+    The copies keep their ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left
+    out. With --revision, TO may equal FROM, which restores the keys from that revision. If the command is interrupted,
+    run it again.
     """
     if overwrite and skip_existing:
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
@@ -367,7 +367,7 @@ def mv(
 ) -> None:
     """Moves a key, or all keys below FROM if both FROM and TO end with a slash.
 
-    The keys keep their ACLs, flags and sequence counters.
+    The keys keep their ZooKeeper ACLs, Consul flags and sequence counters.
 
     Nothing is changed if any key can't be moved. Keys are moved a few hundred at a time, and no key is deleted before
     its copy is written. Keys that other clients write during the move stay in place and are reported, and the exit code

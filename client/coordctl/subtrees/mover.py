@@ -1,4 +1,4 @@
-"""Writes items to a cluster in pages. Each page is written as one revision.
+"""Writes items to a cluster in pages. Each page is normally written as one revision.
 
 Every page is safe to repeat, and items that the cluster already has are not written again. So if a run is interrupted
 for any reason, the next run continues where it ended.
@@ -28,7 +28,7 @@ ATTEMPTS_MAX = 3
 VERSIONS_SEARCHED = 20
 """How many changes of a key are searched for the write whose reply was lost."""
 REVERSAL_PAGES = 3
-"""The size, in pages, of the request that undoes one page of a move: writes, deletes, and their folders."""
+"""How many normal pages it takes to undo one page of a move: one each for the writes, the deletes and the folders."""
 
 Outcome = pb.WriteSubtreeResponse.Outcome
 SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
@@ -41,7 +41,7 @@ _OF_ONE_ITEM = ("LIMIT_EXCEEDED", "SCHEMA_VIOLATION", "INVALID_ARGUMENT")
 
 
 class Change(NamedTuple):
-    """See `coordinator.v1.SubtreeChange`."""
+    """The write or delete of one item. `coordinator.v1.SubtreeChange` describes the fields."""
 
     item: Item
     delete: bool = False
@@ -183,7 +183,8 @@ class Mover:
 
     def _prerequisites(self, above: Sequence[Change], page: Sequence[Change]) -> list[Change]:
         """Returns the planned changes that the server must also see to judge a page in a dry run."""
-        # Whether a folder is protected well enough depends on the ACL that its znode is to get.
+        # Include the key of each folder's znode, because the server compares the folder's ACL with the ACL that this
+        # key will get.
         folders = (each.item for each in (*above, *page) if each.item.is_folder)
         parents = (
             self.planned(each.key[:-1])
@@ -216,7 +217,7 @@ class Mover:
         return [result for half in halves for result in self._write(*half)]
 
     def _inferred(self, revision: int, results: list[Result]) -> list[int]:
-        """Returns the revisions of a page for nodes of earlier releases, which don't list them."""
+        """Infers the revisions that a page has written, for nodes of earlier releases, whose replies omit them."""
         keys = [each for each in results if each.outcome in DONE and not each.change.item.is_folder]
         if any(each.outcome != SAME for each in keys):
             return [revision]
@@ -230,7 +231,7 @@ class Mover:
 
 
 def is_one_page(changes: Iterable[Change], scale: int) -> bool:
-    """Returns whether changes are sent in one request."""
+    """Returns whether the changes fit into one request."""
     return next(islice(_pages(changes, scale=scale), 1, None), None) is None
 
 
@@ -257,8 +258,8 @@ def _pages(
 
     The first `skip` changes count as folders from earlier pages.
 
-    No page ends between a folder and its first item: the znode of a folder exists only with a child, and must have its
-    ACL from the start.
+    No page ends between a folder and its first item: the znode of a folder exists only while it has a child, and must
+    have its ACL from the start.
     """
     folders: list[Change] = []
     above: list[Change] = []

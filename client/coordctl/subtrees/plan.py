@@ -71,12 +71,12 @@ class Plan:
         self._sql("INSERT INTO plan VALUES (?, ?, ?, ?, ?, 0, '', ?)", (*row, encoded))
 
     def get(self, stage: int, key: bytes) -> Change | None:
-        """Returns the change of a key."""
+        """Returns the planned change of a key in a stage, or None."""
         row = self._sql(f"SELECT change FROM plan WHERE {_ONE}", (key, False, stage)).fetchone()
         return _decode(row[0]) if row else None
 
     def bounds(self) -> tuple[bytes, bytes]:
-        """Returns the first and the last key; both are empty if there is none."""
+        """Returns the plan's lowest and highest key. Both are empty if the plan has no keys."""
         first, last = self._sql("SELECT min(key), max(key) FROM plan WHERE NOT folder").fetchone()
         return first or b"", last or b""
 
@@ -91,7 +91,7 @@ class Plan:
         for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))
             for results in writer.run(each.change for each in batch):
-                # A delete that the command would count as failed is not made.
+                # Store the judged result for deletes, so that `write` skips any delete that counts as failed.
                 page = [(each.change.delete and self._judged(each)) or each for each in results]
                 self._note_failures(page)
                 for change, outcome, note in page:

@@ -62,13 +62,13 @@ class Report:
                 click.echo(f"\r{text}\x1b[K" if self._terminal else f"{text}\n", err=True, nl=False)
 
     def clear(self) -> None:
-        """Removes the progress from a terminal."""
+        """Erases the progress line from the terminal."""
         if self._shown:
             self._shown = False
             click.echo("\r\x1b[K", err=True, nl=False)
 
     def name(self, action: str, item: Item, what: Iterable[str] = ()) -> None:
-        """Prints what happens to an item."""
+        """Prints an action, such as "delete", and the item's key. `what` names the attributes that differ."""
         self.clear()
         names = [*what]
         document = {
@@ -154,7 +154,7 @@ class Report:
         return {name: self.counts[name] for name in _DONE.values()} | dict(self.counts)
 
     def finish(self, **more: int) -> None:
-        """Prints the numbers of keys. Exits with 1 if something is left undone."""
+        """Prints the number of keys for each outcome. Exits with 1 if any key has failed."""
         counts = self._all_counts()
         text = ("dry run: " if self.dry_run else "") + (self.summary() or "nothing changed")
         self.clear()

@@ -59,7 +59,7 @@ class Selection:
 
 
 class Source(Protocol):
-    """Keys and folders, which can be read several times."""
+    """A source of keys and folders that can be read several times."""
 
     selection: Selection
     count: int
@@ -123,7 +123,7 @@ class Cluster:
         return sorted(each.kv.mod_revision for each in self.ask(HISTORY, request).versions)
 
     def changes(self, revision: int, prefix: bytes = b"") -> Iterator[pb.ListChangesResponse]:
-        """Yields the pages of the keys with a prefix that a revision has changed."""
+        """Yields, page by page, the keys below `prefix` that were changed in `revision`."""
         request = pb.ListChangesRequest(revision=revision, prefix=prefix)
         while True:
             yield (page := self.ask(LIST_CHANGES, request))
@@ -156,7 +156,7 @@ def _items_of(page: pb.ReadSubtreeResponse) -> list[Item]:
 
 
 class ClusterKeys:
-    """Keys of a cluster, all at one revision."""
+    """The keys of a cluster. They are all read at one revision, unless `moving` is set."""
 
     def __init__(
         self, cluster: Cluster, selection: Selection, revision: int = 0, *, moving: bool = False
@@ -198,7 +198,8 @@ class FileKeys:
         self.is_backup = False
         self.complete = True
         """Whether the file's format proves that it was not truncated. This is False for CSV."""
-        # Without a name, the database is a file that only this user can read, and that no crash leaves behind.
+        # An empty name gives a temporary database file that only this user can read, and that vanishes even after a
+        # crash.
         self._spool = sqlite3.connect("")
         try:
             self._spool.execute(

@@ -54,7 +54,7 @@ def lasting(source: Source, target: bytes, report: Report | None = None) -> Iter
 
 
 def require_keys(source: Source, where: str = "") -> None:
-    """Raises NotFound for an empty source, which is probably mistyped."""
+    """Raises NotFound if the source is empty, because the user has probably mistyped its key or prefix."""
     if next(source.items(), None) is None:
         raise source.selection.missing(where)
 
@@ -126,7 +126,7 @@ class Transfer:
             self._remove(remover, (each.change.item for each in page if each.outcome in mover.DONE))
 
         with spooling() as spool:
-            # Within a cluster, a page is written and deleted in one revision.
+            # Within a cluster, one revision both writes a page's copies and deletes its originals.
             plan = Plan(spool, replace(self._writer(), move=self._is_local), report, self._judged)
             refusals = self._remove(replace(remover, dry_run=True), planned()) | self._check(plan)
             if (refusals | refused) - {mover.STALE}:
@@ -142,7 +142,8 @@ class Transfer:
     def _check(self, plan: Plan) -> set[mover.Outcome]:
         """Checks a plan.
 
-        If a permission error suggests a grant for the first key, the suggestion is widened to the folder of all keys.
+        If a permission error suggests a grant for the first key, the suggestion is widened to a folder that contains
+        all planned keys.
         """
         try:
             return plan.check()
@@ -246,7 +247,7 @@ class Transfer:
         )
         refusals = set[mover.Outcome]()
         for page in remover.run(deletes):
-            # The cluster answers with SAME and a note if it keeps the znode of a lock.
+            # Count SAME with a note as a refusal. The cluster replies that way if it keeps the znode of a lock in use.
             refused = [
                 each._replace(outcome=mover.REFUSED) if each.outcome == mover.SAME else each
                 for each in page

@@ -40,9 +40,9 @@ HINTED_REVISIONS_MAX = 20
 def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
-    Restored keys get their ACLs, flags and sessions back. Locks, and keys whose session has ended, are not restored.
-    Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is deleted if a key
-    can't be restored. If the command is interrupted, run it again.
+    Restored keys get their ZooKeeper ACLs, Consul flags and sessions back. Locks, and keys whose session has ended, are
+    not restored. Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is
+    deleted if a key can't be restored. If the command is interrupted, run it again.
     """
     if 0 in revisions:
         raise click.UsageError("there is no revision 0")
@@ -124,7 +124,7 @@ class _Reversal:
         )
 
     def read(self, revision: int) -> bool:
-        """Reads a revision, which is newer than those read before. Returns whether it concerns the prefix."""
+        """Reads the next revision, in ascending order. Returns whether it changed keys below the prefix."""
         if revision > self._last + 1:
             self._skipped = revision - 1
         self._last, found, partial, writes = revision, False, False, False
