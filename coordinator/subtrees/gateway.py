@@ -26,7 +26,7 @@ from coordinator_common.subtrees.messages import item_of, message_of
 
 
 def setup(host: Host) -> None:
-    """Serves `coordctl export`, `import`, `cp`, `mv`, `diff` and `undo`."""
+    """Registers the gRPC service behind `coordctl export`, `import`, `cp`, `mv`, `diff` and `undo`."""
     store = host.shared(Store)
     host.grpc(lambda user: [SubtreeService(store, user.node).service()], lambda error, call: error)
 

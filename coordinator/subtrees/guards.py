@@ -1,7 +1,7 @@
 """Checks whether a key of a given kind may be moved, deleted or written. The checks raise Refused.
 
-The rules are in the table of `coordinator_common/subtrees/kinds.py`. This module also finds the user in whose name a
-definition is written.
+The rules are in the table of `coordinator_common/subtrees/kinds.py`. This module also finds the user in whose name to
+write a key that acts with its author's rights, such as a webhook definition.
 """
 
 from __future__ import annotations
@@ -62,7 +62,10 @@ def require_holder(store: Store, put: Put, now: KeyValue) -> None:
 
 
 def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -> None:
-    """Checks that a key may join a session. An owner can only close a session if it may write all the keys."""
+    """Checks that a key may join a session.
+
+    The session's owner must be allowed to write the key, or the owner could no longer close the session.
+    """
     accounts, session = store.state.accounts, store.joinable(put.session)
     if session is None:
         raise Refused(_SESSION_ENDED)

@@ -147,7 +147,7 @@ class Reader:
         )
 
     def _folders_of(self, key: bytes) -> Iterator[bytes]:
-        """Yields the folders of a key that may be znodes, the innermost first."""
+        """Yields the parent folders of a key that lie within the znode tree, innermost first."""
         prefix = self._store.state.znodes.prefix
         if prefix and key.startswith(prefix + b"/"):
             end = len(prefix)

@@ -1,4 +1,4 @@
-"""Opens the session of a key with a TTL again, so that the key can be restored.
+"""Reopens the ended session that gave a key its TTL, so that the key can be restored.
 
 The session gets its old id. So keys that were in one session stay together, and a repeated request opens no second
 session. If the key is not written after all, the leader ends the session again.
@@ -21,7 +21,7 @@ CONCURRENT_OPENS_MAX = 50
 
 
 async def run(store: Store, user: UserNode, txn: Txn) -> int | None:
-    """Like `many_keys.run`, but first opens the ended sessions of the transaction's keys that have a TTL."""
+    """Like `many_keys.run`, but first reopens the ended TTL sessions that the transaction's puts refer to."""
     ids = list({put.session for put in puts_in(txn) if put.session})
     for _ in range(many_keys.ATTEMPTS_MAX):
         for start in range(0, len(ids), CONCURRENT_OPENS_MAX):
@@ -30,7 +30,7 @@ async def run(store: Store, user: UserNode, txn: Txn) -> int | None:
         try:
             return await many_keys.run(user, txn)
         except RequestError as error:
-            # The leader may have ended a session just before the transaction.
+            # Retry if the leader has ended a session just before the transaction.
             if error.reason != Code.SESSION_NOT_FOUND.name or not any(map(store.reopenable, ids)):
                 raise
     raise many_keys.keys_changed()
@@ -41,7 +41,7 @@ async def _reopen(store: Store, user: UserNode, id: int) -> None:
         return
     if user.rights.root and session.author not in ("", DELETED):
         user = store.acting_as(session.author).node
-    # A session that was restored from a backup has metadata that only the cluster may set.
+    # Drop the metadata that only the cluster may set, which a session has if it was restored from a backup.
     metadata = tuple(each for each in session.metadata if not each[0].startswith(SYSTEM_PREFIX))
     opening = SessionOpen(id, session.ttl_ms, metadata=metadata)
     result = (await user.propose(opening, user.timing.deadline())).result

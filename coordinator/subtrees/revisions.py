@@ -30,7 +30,7 @@ def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
 async def list_changes(
     store: Store, user: UserNode, request: pb.ListChangesRequest
 ) -> pb.ListChangesResponse:
-    """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
+    """Returns a page of changed keys, without a header. Yields to other tasks meanwhile. Raises RequestError."""
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
     may_use_session = cache(partial(store.may_join, user))
     size, end, slicer = 0, request.start, TimeSlicer(user.user)

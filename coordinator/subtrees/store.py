@@ -58,7 +58,7 @@ class Store:
         return folder if folder[:-1] == self.znode_prefix else folder[:-1]
 
     def has_children(self, key: bytes, revision: int) -> bool:
-        """Returns whether there were keys below a key."""
+        """Returns whether any keys existed below `key` at a revision. 0 means the current revision."""
         found = self.state.range(Range(with_prefix(key + b"/"), revision, 1), counted=False)
         return isinstance(found, RangeResult) and bool(found.kvs)
 
@@ -110,7 +110,7 @@ class Store:
         return user.may_use_session(id)
 
     def kind_of(self, kv: KeyValue) -> Kind:
-        """Returns the kind of a present key."""
+        """Returns the kind of a key that currently exists."""
         znode = NO_ZNODE if self.state.znodes.prefix and self.path_of(kv.key) else None
         details = Details(kv.flags, kv.lock_index, 0, znode, "", self.outlives_session(kv))
         return kind_of(Item(kv.key, kv.value, details, signed_id(kv.session)))
@@ -151,6 +151,6 @@ class Store:
         return {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
 
     async def mount(self, user: UserNode) -> None:
-        """Mounts the znode tree, as the first client of ZooKeeper's protocol does. Raises RequestError."""
+        """Mounts the znode tree, which otherwise the first ZooKeeper client triggers. Raises RequestError."""
         if not self.state.znodes.prefix and self.state.version >= RESTORING_VERSION:
             await mount(self._node, self._setting, user.timing.deadline())

@@ -82,7 +82,7 @@ class Outcome(enum.IntEnum):
 
 
 class Change(Struct, frozen=True, gc=False):
-    """See `coordinator.v1.SubtreeChange`."""
+    """The write or delete of one item. `coordinator.v1.SubtreeChange` describes the fields."""
 
     item: Item
     delete: bool = False
@@ -102,13 +102,16 @@ class Change(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True)
 class Mode:
-    """See `coordinator.v1.WriteSubtreeRequest`."""
+    """The options of a plan. `coordinator.v1.WriteSubtreeRequest` describes all fields except `blind`."""
 
     overwrite: bool = False
     move: bool = False
     origin_revision: int = 0
     blind: bool = False
-    """Whether to write each key regardless of its current value, keeping its session. It needs no right to read."""
+    """Whether to write each key regardless of its current value, keeping its session.
+
+    Such a write needs the right to read only in special cases, such as for an item with an ACL.
+    """
 
 
 class _Content(Struct, frozen=True, gc=False):
@@ -143,7 +146,7 @@ class Plan:
         self._acls: dict[bytes, tuple[Acl, ...] | None] = {}
         """The new ACL of each key that is written. None means that the write sets no ACL, like a plain put."""
         self._closed: bytes | None = None
-        """The last folder that was refused."""
+        """The last folder that was refused. Writes below it are refused too."""
         self._next_key = b""
         """The key of the current change or, if that is a folder, of the next change that is not a folder."""
         self._acl_bytes = 0
@@ -336,7 +339,7 @@ class Plan:
         if self._mode.move and change.origin is not None:
             user.require(DeleteRange(Selector(change.origin)))
             if (origin := user.state.get(change.origin)) is None:
-                return Outcome.SAME  # The origin was already moved or deleted.
+                return Outcome.SAME  # An earlier attempt has moved the origin, or it was deleted.
             if origin.mod_revision != item.revision or origin.key == item.key:
                 return Outcome.STALE
             guards.require_removable(self._store, origin)
@@ -358,7 +361,7 @@ class Plan:
             self._note(_LOCK_IN_USE)
             return Outcome.SAME
         if self._store.leaves_new_acl(now):
-            # `undo` reports a note as a failure.
+            # Add a note, so that `coordctl undo` reports this key as failed.
             self._note("the znode has children, so it keeps its ACL: change that with setACL")
         self._compare(now.key, now)
         self.ops.append(DeleteRange(Selector(now.key)))
@@ -418,7 +421,7 @@ class Plan:
         """Returns `wanted` with the session to write, or None if the existing key's session prevents the write."""
         if now is None or now.session in (0, wanted.session) or change.exact or self._mode.blind:
             return wanted
-        # An item without a session matches a key that differs only in being locked through Consul's API.
+        # If the existing key equals the item except that a Consul session has locked it, keep the lock.
         locked = replace(wanted, session=now.session)
         if not wanted.session and locked == _content_of(now) and self._store.outlives_session(now):
             return locked
@@ -431,7 +434,10 @@ class Plan:
         return self._keeps_owner(now, owner) and _content_of(now) == wanted
 
     def _is_left_out(self, change: Change) -> bool:
-        """Returns whether to skip the text of a Consul policy, role or auth method: files only add missing texts."""
+        """Returns whether to skip a key that stores the text of a Consul policy, role or auth method.
+
+        An import from a file writes such a key only if the cluster is missing that text.
+        """
         key = change.item.key
         return change.from_file and key.startswith(TEXTS) and not is_missing(self._store.state, key)
 
@@ -556,7 +562,8 @@ class Plan:
     ) -> tuple[Acl, ...] | None:
         """Returns the ACL to set, or None to leave the ACL as a plain put would.
 
-        Only an exact change can widen an ACL, and only if `_may_change` allows that.
+        An ACL is only widened by a change that expects a revision, and only if the user is root or the current ACL lets
+        everyone change it.
         """
         present = () if entry is None else entry.znode.acl
         if (
