@@ -45,13 +45,16 @@ class Usage:
     space_bytes: int
     """The space that the user's keys and sessions take, including the results that are stored for retried writes."""
     watches: int
-    """The user's watches on the member that answered. The following fields also count only that member."""
+    """The number of the user's watches on the member that answered.
+
+    Subscriptions, streams, connections and writes are also counted on that member only.
+    """
     subscriptions: int
     streams: int
-    """The user's open streams, including calls in progress and long polls."""
+    """The number of the user's open streams, including calls in progress and long polls."""
     connections: int
     writes: int
-    """The user's writes through the member that answered, since that member started."""
+    """The number of the user's writes through the member that answered, since that member started."""
 
 
 def quota_of(message: pb.Quota) -> Quota:

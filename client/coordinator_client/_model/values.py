@@ -225,7 +225,7 @@ class RangeResult:
     revision: int
     """The revision that was read."""
     children: tuple[bytes, ...] = ()
-    """If a delimiter was given: the distinct key prefixes that end at the delimiter, like the folders in a listing."""
+    """The distinct key prefixes that end at the request's `delimiter`, if any, like the folders in a listing."""
     cluster_id: int = field(default=0, compare=False, repr=False)
     """The id of the cluster that `revision` belongs to; 0 for a range within a transaction."""
 

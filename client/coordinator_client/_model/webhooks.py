@@ -27,7 +27,7 @@ class WebhookDelivery:
 
     time: datetime | None
     revision: int
-    """The revision up to which the request contained the changes."""
+    """The newest revision that the request covered."""
     attempts: int
     duration_s: float
     status: int | None
@@ -48,7 +48,7 @@ class Webhook:
     owner: str
     """The user who owns the webhook. The webhook only delivers changes that this user may read."""
     state: str
-    """`active`, `paused` or `failing`. `failing` means that the last request failed and is being retried."""
+    """The webhook's state: `active`, `paused`, or `failing` while a failed request is being retried."""
     gone: bool
     """Whether the webhook is paused because its target answered 410 (Gone)."""
     revision: int
@@ -61,7 +61,7 @@ class Webhook:
     retry: datetime | None
     """The time until which the webhook waits because its target sent `Retry-After`; None if it does not wait."""
     deliveries: tuple[WebhookDelivery, ...]
-    """The last requests, newest first."""
+    """The webhook's most recent requests to its URL, newest first."""
     secret: str = field(default="", repr=False)
     """The key with which the requests are signed. Only `Client.create_webhook` returns it."""
 

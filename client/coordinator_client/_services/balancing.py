@@ -81,7 +81,7 @@ class RoundRobin:
         self._count = random.randrange(1 << 16)
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         self._count += 1
         return among[self._count % len(among)]
 
@@ -96,7 +96,7 @@ class Weighted:
         self._credit: dict[str, int] = {}
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         weights = [_weight(instance) for instance in among]
         total = sum(weights)
         if not total:
@@ -119,10 +119,10 @@ class Weighted:
 
 
 class LeastOutstanding:
-    """Chooses the instance with the fewest calls of this program under way, relative to its weight."""
+    """Chooses the instance with the fewest calls in flight from this program, relative to its weight."""
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         start = random.randrange(len(among))
         turned = (*among[start:], *among[:start])
         return min(turned, key=lambda instance: _pressure(instance, load))
@@ -137,7 +137,7 @@ class PowerOfTwo:
     """
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         if len(among) == 1:
             return among[0]
         first, second = random.sample(among, 2)
@@ -166,7 +166,7 @@ class ConsistentHash:
         self._warned = False
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         if among is not self._among:
             self._build(among)
         if not key and not self._warned:
@@ -214,7 +214,7 @@ class ZoneFirst:
         self._near: Sequence[Instance] = ()
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """See `Policy`."""
+        """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
         if among is not self._among:
             near = tuple(instance for instance in among if instance.zone == self._zone)
             self._near = near if len(near) >= self._at_least else among
@@ -243,7 +243,8 @@ class Call:
     A cancellation or Ctrl-C, which don't derive from `Exception`, counts as neither a success nor a failure.
 
     Raise errors that are not the instance's fault, such as one for HTTP status 404, after the block. Otherwise they
-    eject a healthy instance. If a library raises them within the block, call `done` before they leave it.
+    eject a healthy instance. If a library raises them within the block, catch them there and call `done` before you
+    raise them again.
     """
 
     def __init__(self, balancer: Balancer, instance: Instance) -> None:
@@ -256,7 +257,7 @@ class Call:
         return self.instance.endpoint
 
     def done(self, ok: bool | None = True) -> None:
-        """Reports the result of the call. Only the first report counts, so the end of a `with` block then adds none.
+        """Reports the result of the call. Only the first report counts, even within a `with` block.
 
         `ok` is True for a success, False for a failure, and None if the result is unknown.
         """

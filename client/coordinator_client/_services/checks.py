@@ -75,7 +75,7 @@ class _ActiveCheck(Check):
     DURATIONS = (*Check.DURATIONS, "interval", "timeout")
 
     interval: float = 10.0
-    """The time from one run to the next."""
+    """The number of seconds from one run of the check to the next."""
     timeout: float = 2.0
     """How long a run of the check may take before it fails. The maximum is one minute."""
     failures_before_critical: int = 2
@@ -126,7 +126,7 @@ class HttpCheck(_ActiveCheck):
     headers: Mapping[str, str] = field(default_factory=dict)
     """Further headers of the request, such as `Host`. Everyone who may discover the service can read them."""
     status: str = "200-299"
-    """The expected codes and ranges of codes, separated by commas: `200-299,404`."""
+    """The expected HTTP status codes and ranges of codes, separated by commas: `200-299,404`."""
     body_contains: str = ""
     """A text that the body must contain. The cluster only reads the start of a long body."""
     tls_verify: bool = True
@@ -136,7 +136,7 @@ class HttpCheck(_ActiveCheck):
 @with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class TcpCheck(_ActiveCheck):
-    """Passes if a connection can be made."""
+    """Passes if a TCP connection can be opened."""
 
     KIND = "tcp"
 
@@ -176,7 +176,7 @@ class TtlCheck(Check):
         ttl_s: float = field(default=FORMER, kw_only=True)
     else:
         ttl: float
-        """How long a report is valid."""
+        """How many seconds a result from `Registration.report` stays valid."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -202,7 +202,7 @@ class Nodes(Sequence[Node]):
         return [node.endpoint for node in self._nodes]
 
     def connect(self, *, timeout_s: float = 5.0) -> Client:
-        """Returns a client of the cluster, which you must close. For asyncio: `aio.connect(nodes.endpoints)`."""
+        """Returns a client of the cluster, which you must close. With asyncio, use `aio.connect(nodes.endpoints)`."""
         return connect(self.endpoints, timeout_s=timeout_s)
 
     def start(self) -> Self:
@@ -226,7 +226,7 @@ class Nodes(Sequence[Node]):
         raise AssertionError("unreachable")
 
     def leader(self) -> Node:
-        """Returns the leader. Raises NodeError if there is none for half a minute."""
+        """Returns the leader. Raises NodeError if no leader is elected within half a minute."""
         deadline = time.monotonic() + START_TIMEOUT_S
         with self.connect() as client:
             while time.monotonic() < deadline:
