@@ -58,7 +58,7 @@ class Body:
         return filter(None, map(b"".join, chain(self._parts, [self._last])))
 
     def response(self, user: str, headers: Mapping[str, str], status: int = 200) -> web.Response:
-        """Returns a response with this body. The scheduler counts the work of sending it for `user`."""
+        """Returns a response with this body. Sending a large body uses the time slices of `user`."""
         if self.size_bytes <= WHOLE_SIZE_BYTES_MAX:
             return web.Response(body=b"".join(self.parts()), status=status, headers=headers)
         headers = {**headers, hdrs.CONTENT_LENGTH: str(self.size_bytes)}

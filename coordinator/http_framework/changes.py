@@ -31,7 +31,7 @@ class Delete(Struct, kw_only=True, tag_field="type", tag="delete"):
 
 
 class RevisionChanges(Struct, kw_only=True):
-    """All selected changes of one revision."""
+    """The changes that one revision made to the keys of a watch or a webhook."""
 
     revision: int
     time: str | UnsetType = UNSET

@@ -1,6 +1,6 @@
 """Conditional requests (RFC 9110, section 13): the entity tag of a key is the revision of its last write.
 
-Other data has its entity tag in the field `etag` of the reply that describes it.
+For resources other than keys, the entity tag is in the field `etag` of the reply that describes the resource.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Tags:
     """Whether the header is `*`, which matches any resource that exists."""
 
     def match(self, revision: int | str, *, weakly: bool) -> bool:
-        """Returns whether a key's revision matches. A missing key has revision 0, which a client may also name."""
+        """Returns whether a key's revision matches. A missing key has revision 0, and matches the tag `"0"`."""
         if self.every:
             return revision != 0
         tag = str(revision)

@@ -77,9 +77,9 @@ class Endpoint:
     headers: tuple[str, ...] = ()
     """The request headers that the endpoint's description lists."""
     statuses: tuple[int, ...] = (200,)
-    """The status codes of the endpoint's own replies, as opposed to the general error reply."""
+    """The status codes that the OpenAPI description lists for the endpoint, besides the generic error reply."""
     pattern: re.Pattern[str] = field(init=False)
-    """Matches the path as it was sent, below `PREFIX`."""
+    """Matches the part of a request's path after `PREFIX`, before percent-decoding."""
     query: type[msgspec.Struct] | None = field(init=False)
     body: Any = field(init=False)
     """The type of the JSON request body. It is `bytes` for a raw body, and None if the endpoint takes no body."""
@@ -164,7 +164,7 @@ def described(kind: type[msgspec.Struct]) -> inspect.StructType:
 
 def _unquote(name: str, text: str) -> bytes:
     """Returns the bytes that a percent-encoded text stands for. Raises RequestError."""
-    # Bytes that were not encoded arrive as surrogates.
+    # Bytes that are not UTF-8 and were sent without percent-encoding arrive as surrogates, so restore them.
     sent = text.encode(errors="surrogateescape")
     if _BROKEN_ESCAPE.search(sent):
         raise invalid(name, "has a % that two hexadecimal digits must follow; a % itself is %25")

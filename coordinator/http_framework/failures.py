@@ -13,7 +13,7 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.net.http.statuses import HTTP_STATUS
 
 REVISION_MISMATCH = "REVISION_MISMATCH"
-"""The reason if a key is not at a revision that `If-Match` or `If-None-Match` allows."""
+"""The error reason that is used if a key is not at a revision that `If-Match` or `If-None-Match` allows."""
 
 _STATUS_OF_REASON = {
     REVISION_MISMATCH: 412,

@@ -24,7 +24,7 @@ from coordinator.plugins.interface import STALE, Caller, Host
 
 
 def _api_key(request: web.Request) -> str:
-    """Returns the token of a client of OpenFeature, which may send it as an API key."""
+    """Returns the token in `X-API-Key`, which OpenFeature clients may use. `Authorization` takes precedence."""
     return "" if request.headers.get(hdrs.AUTHORIZATION) else request.headers.get("X-API-Key", "")
 
 

@@ -49,8 +49,8 @@ class Replace(Struct, kw_only=True):
             Id,
             Meta(
                 description="The session that will own the key; the key is deleted when that session ends. 0 means "
-                "no session. By default, a conditional write keeps the key's session, and any other write removes "
-                "the key from its session."
+                "no session. By default, a write with `If-Match` or `If-None-Match` keeps the key's session, and any "
+                "other write removes the key from its session."
             ),
         ]
         | None
@@ -71,7 +71,8 @@ class Written(Struct, kw_only=True):
         Annotated[
             Id,
             Meta(
-                description="The key's former session, if this write removed the key from that session."
+                description="The key's former session, if a write without the parameter `session` removed the key "
+                "from that session. Only a caller who may read the key gets this field."
             ),
         ]
         | UnsetType

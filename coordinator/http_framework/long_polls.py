@@ -19,7 +19,7 @@ class Polled(NamedTuple):
     changes: list[MatchedBatch]
     """The changes that ended the poll. The list is empty if the poll timed out."""
     revision: int
-    """No change up to this revision was missed."""
+    """The last revision that the poll has checked for changes."""
 
 
 async def wait_for_change(

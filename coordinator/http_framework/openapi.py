@@ -38,7 +38,7 @@ _STATUSES = {
 
 Document = dict[str, Any]
 References = Mapping[Any, Document]
-"""The references to the schemas of types."""
+"""Maps each type to the `$ref` object that points to its schema."""
 
 
 class Description:

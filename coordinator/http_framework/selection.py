@@ -45,7 +45,12 @@ Readable = Annotated[
     ),
 ]
 Wait = Annotated[
-    int, Meta(ge=0, le=WAIT_S_MAX, description="Wait for a change, up to this many seconds.")
+    int,
+    Meta(
+        ge=0,
+        le=WAIT_S_MAX,
+        description="Makes the request a long poll, which waits up to this many seconds for a change.",
+    ),
 ]
 ValueLimit = Annotated[
     int, Meta(ge=0, description="Truncate values that are longer than this many bytes.")

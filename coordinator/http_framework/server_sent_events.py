@@ -1,6 +1,7 @@
 """Responses that are Server-Sent Events (https://html.spec.whatwg.org/multipage/server-sent-events.html).
 
-A client that reads slowly gets its events later, from history. A client that reads nothing for a while is disconnected.
+A watch's client that reads slowly gets its events later, from history. A client that reads nothing for a while is
+disconnected.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def ping(id: int | None = None) -> bytes:
 
 
 def progress(revision: int | None = None) -> bytes:
-    """Returns the event `progress`, which unlike a ping is visible to a page.
+    """Returns the event `progress`, which unlike a ping is visible to a web page's script.
 
     A watch passes the revision up to which it has sent all changes.
     """

@@ -8,9 +8,9 @@ stops everything in order, so a gateway can't forget any of this. A gateway neve
 The host also sends clients away while the member is *stale*, that is, while its state may be out of date
 (`node/health/freshness.py`). A stale member is *behind* if it knows that the other members are making progress without
 it. On a member that is behind, waits, streams and connections end at once. On any other stale member, they end after
-the *stale wait*, the time for which the member holds requests in case the break is short. Single requests may still get
-that member's last state, marked as stale. Writes and linearizable reads fail on a stale member, unless their deadline
-is a `StaleWaitDeadline`.
+the *stale wait*, the time for which the member holds requests in case it soon becomes current again. Single requests
+may still get that member's last state, marked as stale. Writes and linearizable reads fail on a stale member, unless
+their deadline is a `StaleWaitDeadline`.
 
 A stale member may wrongly refuse a token, a password or a right. Over HTTP and gRPC, the host replaces such a refusal
 by an error that makes the client try another member (`access/stale_refusals.py`). A gateway with a protocol of its own
@@ -260,9 +260,10 @@ class Host(Background, Protocol):
     """The node's services for gateways. Each gateway's `setup` receives the host as its argument.
 
     Addresses and limits are passed as the names of the gateway's settings. An address setting must be declared with
-    `fields.address`, so that the rule of the setting `insecure` covers it. The address uses TLS unless it is declared
-    with `tls=False`. A limit on connections must be declared with `descriptors=True`, so that the process has enough
-    file descriptors. Clients are served as soon as the member has caught up with the cluster.
+    `fields.address`, so that the node includes it in the security check that the setting `insecure` turns off. The
+    address uses TLS unless it is declared with `tls=False`. A limit on connections must be declared with
+    `descriptors=True`, so that the process has enough file descriptors. Clients are served as soon as the member has
+    caught up with the cluster.
     """
 
     @property
@@ -388,9 +389,9 @@ class Host(Background, Protocol):
         `build` creates the services for each user, and `errors` translates the host's refusals to the protocol's
         errors.
 
-        Returns the services wrapped as clients reach them. The wrappers identify the user of each call. On a stale
-        member, they end streams and waiting calls at once, or only after the stale wait if `waits_while_stale` returns
-        True for the call.
+        Returns the services inside the wrappers through which clients call them. The wrappers identify the user of each
+        call. On a stale member, they end streams and waiting calls at once, or only after the stale wait if
+        `waits_while_stale` returns True for the call.
         """
         ...
 

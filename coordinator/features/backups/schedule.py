@@ -124,7 +124,7 @@ class Schedule:
         if backups and (wait_s := self._due_s(status.newest_s) - clock.now_s()) > 0:
             return min(wait_s, LOOK_S)
         taken_s = clock.now_s()
-        # A member that is cut off must not pass old data off as a new backup.
+        # Catch up first, so that a member that is cut off does not save old data as a new backup.
         if not await catch_up(self._node):
             return PAUSE_S_MIN
         backup = await self._write(folder, taken_s)

@@ -243,7 +243,8 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
 class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
     """A change of a rollout, which decides which programs get the next version of a document.
 
-    Omitted fields keep their current values, unless `value` starts a new rollout.
+    Without `value`, omitted fields keep their current values. With `value`, `percent` defaults to 0 and `labels` to no
+    labels, even if a rollout is in progress.
     """
 
     key: DocumentKey
@@ -251,7 +252,9 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
         Annotated[
             str,
             Meta(
-                description="The text of the document's next version. It is needed only to start a rollout."
+                description="The text of the document's next version, which is required to start a rollout. During a "
+                "rollout, it replaces the next version, and resets `percent` and `labels` unless the request gives "
+                "them too."
             ),
         ]
         | UnsetType
@@ -350,7 +353,7 @@ async def _refuse_to_undo(
     revision: int,
     following: NextVersion,
 ) -> None:
-    """Raises RequestError if a next version lacks changes of its document since a revision."""
+    """Raises RequestError if the next version lacks changes that were made to the document after `revision`."""
     if now is not None and now.mod_revision <= revision:
         return
     changes = call.node.state.changes(Selector(key), revision + 1)

@@ -37,9 +37,9 @@ def _may_write(node: UserNode, query: CheckQuery) -> None:
 
 
 async def check_document(call: HttpCall, query: CheckQuery, body: bytes) -> Review:
-    """Returns whether programs could read a document, and whether it fits its schema. Writes nothing.
+    """Checks whether the configuration document in the body can be parsed and fits its schema. Writes nothing.
 
-    The schema is only checked for a user who may read it.
+    The document is checked against its schema only if the caller may read the schema.
     """
     await call.read(only_reads=True)
     key = query.key.removesuffix(NEXT.encode())

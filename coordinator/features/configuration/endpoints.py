@@ -44,9 +44,19 @@ class Application(Struct, kw_only=True):
     name: str
     profiles: list[str]
     labels: list[str]
-    documents: Annotated[int, Meta(description="The number of documents and single values.")]
+    documents: Annotated[
+        int,
+        Meta(
+            description="The number of the application's documents, including properties that are stored in keys of "
+            "their own."
+        ),
+    ]
     revision: Annotated[
-        int, Meta(description="The revision of the most recently written document or single value.")
+        int,
+        Meta(
+            description="The revision of the application's most recently written document or separately stored "
+            "property."
+        ),
     ]
 
 
@@ -154,7 +164,7 @@ class Documents(Struct, kw_only=True):
 
 
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
-    """Returns the documents and single values of an application that the user may read.
+    """Returns an application's documents and separately stored properties, as far as the caller may read them.
 
     To change a document, write its key.
     """
@@ -246,8 +256,8 @@ class Merged(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the most recently written key of the application's own or the shared "
-            "configuration."
+            description="The revision of the most recently written key, among the application's own configuration "
+            "and the configuration that all applications share."
         ),
     ]
     sources: Annotated[

@@ -79,7 +79,7 @@ class Overview:
         self.endpoints = (Endpoint("GET", "/overview/config", self.list_application_rows),)
 
     async def list_application_rows(self, call: HttpCall) -> ApplicationRows:
-        """Returns the applications with the numbers of their faults, rollouts and programs."""
+        """Lists the configured applications, with counts of their documents, rollouts, programs and problems."""
         await call.read()
         node, rows = call.node, []
         kvs = readable_keys(node, ROOT)

@@ -53,7 +53,13 @@ class RunningProgram(Struct, kw_only=True):
         Meta(description="The documents whose next versions the program uses during a rollout."),
     ]
     time: (
-        Annotated[str, Meta(description="The time at which the program's version was recorded.")]
+        Annotated[
+            str,
+            Meta(
+                description="When the program last reported its version or, for a Spring program, when the result of "
+                "its last refresh was recorded."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     error: (

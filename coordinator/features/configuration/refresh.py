@@ -118,7 +118,7 @@ class Versions:
 
     def changed_since(self, record: Record, service: str) -> bool:
         """Returns whether the configuration of a service has changed since a refresh."""
-        # The versions alone don't show that a key was created and deleted again.
+        # Also compare revisions, because the versions alone don't show that a key was created and deleted again.
         changed = max(self._changed.get(name, 0) for name in (SHARED, service))
         return record.versions != self.of(service) or record.revision < changed
 
@@ -241,8 +241,9 @@ class Refresher:
                     reason=str(error),
                 )
             return msgspec.structs.replace(record, error=str(error))
-        # A later registration may come from another process, so it gets a request, too. To avoid a loop, that happens
-        # only once per version, and not if this request has itself ended the registration.
+        # Record the registration's revision, so that a later registration, which may come from another process, gets a
+        # request too. To avoid a loop, do that only once per version, and not if this request has itself made the
+        # program cancel its registration.
         after = self._instance(service, id)
         lasted = after is not None and after.mod_revision == instance.mod_revision
         return Record(url, versions, revision, instance.mod_revision if changed and lasted else 0)

@@ -25,7 +25,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
     url: str = ""
     versions: dict[str, Version] = {}
-    """The versions of the program's application and of the shared configuration, if they have keys."""
+    """The loaded versions of the application's own and of the shared configuration, except those without keys."""
     revision: int = 0
     """The revision of the store just before the request."""
     registration: int = 0

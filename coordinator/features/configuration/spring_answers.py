@@ -35,7 +35,7 @@ _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
 
 
 def _as_in_java(properties: Properties) -> dict[str, Leaf]:
-    """Converts properties to Spring's form: empty lists become empty strings, and empty mappings are dropped."""
+    """Converts properties to Spring's form: nulls and empty lists become "", and empty mappings are dropped."""
     return {
         name: "" if value is None or value == [] else value
         for name, value in properties.items()
@@ -164,7 +164,7 @@ def environment(entries: Entries, asked: Asked, revision: int, for_spring: bool)
     )
     document = {
         "name": asked.name,
-        # Spring's server does not split the comma-separated profiles either.
+        # Return the comma-separated profiles as one string, as Spring's server does.
         "profiles": [asked.profiles],
         "label": asked.label,
         "version": str(revision) if revision else None,

@@ -1,6 +1,7 @@
 """Turns configuration documents into the property sources that Spring programs receive.
 
-Three habits of Spring programs determine which sources an answer lists:
+A document can have several *parts*, each with its own activation conditions. Three habits of Spring programs determine
+which sources an answer lists:
 
 - A refresh replaces sources by name, and never removes a source. So the names depend only on the request, not on which
   documents and parts exist: a deleted document is still listed as an empty source, by every node and forever.
@@ -77,8 +78,8 @@ def property_sources(
     label in the names, a program that falls back to another label replaces all its sources.
     """
     first_answer = tuple(requested) == (DEFAULT_PROFILE,)
-    # Every Spring program gets the first answer, whatever its profiles are. The program expands profile groups and
-    # includes itself, so they are not expanded for that answer.
+    # Every Spring program gets the first answer, whatever its profiles are. Profile groups and
+    # `spring.profiles.include` are not expanded for that answer, because the program does that itself.
     profiles = requested if first_answer and for_spring else documents.profiles(requested)
     places = list(documents.places(profiles))
     sources = documents.sources(profiles, "" if for_spring else NO_PLATFORM)

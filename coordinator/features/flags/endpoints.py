@@ -107,8 +107,8 @@ class FlagChange(FlagPath, kw_only=True):
     resume: Annotated[
         bool,
         Meta(
-            description="Resumes a stopped rollout schedule, with the steps that are above the rollout's "
-            "percentage."
+            description="Resume a rollout's stopped schedule. Steps that would not raise the rollout's percentage "
+            "are skipped."
         ),
     ] = False
 
@@ -120,8 +120,8 @@ class SwitchOff(FlagPath, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="The variant that all users get. The default is the variant named `off`, or else the "
-                "variant whose value is false."
+                description="The variant that all users get while the flag is off. The default is the variant named "
+                "`off`, or else the variant whose value is false."
             ),
         ]
         | None
@@ -140,7 +140,8 @@ class FlagsQuery(Struct, kw_only=True):
             Meta(
                 ge=0,
                 description="Return only flags that can probably be deleted. Such a flag has been unchanged for this "
-                "many days, and either was not evaluated in that time or has the same value for all users.",
+                "many days, and was not evaluated in that time, has the same value for all users, or has no valid "
+                "definition.",
             ),
         ]
         | None
@@ -478,7 +479,7 @@ class FlagApi:
         """Creates a feature flag, or replaces its definition.
 
         A flag that is switched off stays off. A stopped rollout schedule restarts only if the new definition changes
-        the schedule. The reply has the field `gets` if some users lose the on variant.
+        the schedule. The reply has the field `gets` if the new definition turns the flag off for some users.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         await call.read()
@@ -519,7 +520,7 @@ class FlagApi:
     async def switch_on(self, call: HttpCall, query: FlagPath) -> Reply[WrittenFlag]:
         """Switches a flag on, so that its targeting rule and its rollout apply again.
 
-        If the flag has neither, all users get the on variant.
+        If the flag has neither, all users get the variant named `on`, or else the variant whose value is true.
         """
         return await self._edit(
             call, query, lambda stored: _switched(stored, "on", switch.switch_on)
@@ -586,7 +587,10 @@ class FlagApi:
         raise _busy()
 
     async def _replacing(self, call: HttpCall, name: str, value: bytes) -> Replacement:
-        """Adjusts a new definition so that it keeps the off switch and a stopped schedule. Raises RequestError."""
+        """Adjusts a new definition so that a switched-off flag stays off, and a stopped schedule stays stopped.
+
+        Raises RequestError.
+        """
         kv = self._node.state.get(key_of(name))
         if kv is None or not has_decisions(kv.value):
             return Replacement(value)
@@ -656,7 +660,7 @@ class FlagApi:
         return read_time(kv.value)
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
-        """Returns whether a flag is unchanged since `before_s`, and either unused since then or constant."""
+        """Returns whether a flag is unchanged since `before_s`, and is unused since then, constant or invalid."""
         stamp, node = stored.kv.stamp, self._node
         # The timestamp may come from a clock that was ahead, so also use the age that this node has measured.
         latest_ms = node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)
@@ -748,8 +752,8 @@ class FlagApi:
             return found.count
 
         def held() -> int:
-            # A user's share counts all flags that the user may write. The last author is no guide, because rollouts
-            # write flags, too.
+            # A user's share counts all flags that the user may write. Flags are not counted by their last author,
+            # because the nodes also write flags when they advance rollouts.
             return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
 
         new = 0

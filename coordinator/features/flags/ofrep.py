@@ -70,7 +70,7 @@ READ_S = 0.5
 TICKET_S = 3600
 """A ticket for the stream of events is valid for one to two of these periods."""
 INACTIVITY_S = 120
-"""After this time in the background, a page closes its stream."""
+"""Clients are told to close their event stream once their web page has been in the background for this long."""
 
 _STATUS_OF_ERROR = {FLAG_NOT_FOUND: 404}
 

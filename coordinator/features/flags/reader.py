@@ -167,9 +167,9 @@ class FlagReader:
                         return read_flag(name_of(kv.key), before.value)
 
     async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
-        """Returns the stopped rollout that must replace the rollout written at `revision`.
+        """Checks a flag's history for a stop of the rollout's schedule that the write at `revision` has ignored.
 
-        Returns None if the written rollout may take its steps.
+        Returns the stopped rollout to write instead, or None if the written rollout may keep its scheduled steps.
         """
         changes = self._node.state.changes(Selector(key), revision + 1)
         if isinstance(changes, Failure):

@@ -40,7 +40,7 @@ from coordinator_common.flags.rollouts import (
 from coordinator_common.flags.table import name_of
 
 OTHERS_S = 0.4
-"""How much later than the leader other nodes act."""
+"""How long other nodes leave a due change of a rollout to the leader, before they make it themselves."""
 WRITE_S = 5.0
 WRITES_MAX = 32
 """The maximum number of concurrent writes."""
@@ -224,7 +224,7 @@ class RolloutRunner:
         """Returns in how many seconds this node should change a rollout."""
         kv, now = self._node.state.get(stored.kv.key), self._loop.time()
         if kv is None or kv.mod_revision != stored.kv.mod_revision:
-            # `_follow_flags` is about to learn of a change.
+            # The flag has changed, so do nothing now. `_follow_flags` will read it and queue a new check.
             return CHECK_S
         later_s = 0.0 if self._node.consensus_status.leader == self._node.member.id else OTHERS_S
         if stored.name in self._lowered:

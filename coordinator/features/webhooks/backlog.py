@@ -106,7 +106,7 @@ class Backlog:
             due = size > SMALL_BYTES and times >= (2 if refusal.dropped else 5)
         if not due:
             return None
-        # Without status 413, each reduction takes several attempts, so reduce the size faster.
+        # Without status 413, it takes several failed attempts to trigger a reduction, so reduce the size by more.
         limit = size // (2 if refusal.too_large else 4)
         if plan.count == 1:
             found = self._request(1, limit)

@@ -88,11 +88,11 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     retry_ms: TimeMs = 0
     """The target has asked for no request before this time."""
     retry_of: int = 0
-    """The `Webhook.changed` for which `retry_ms` holds: any change of the webhook ends the wait."""
+    """The value of `Webhook.changed` when `retry_ms` was set. The wait ends as soon as the webhook is changed."""
     deliveries: Annotated[tuple[Sent, ...], msgspec.Meta(max_length=DELIVERIES_MAX)] = ()
     """The last requests, newest first."""
     request: Plan | None = None
-    """The request that the target may have received after `revision`."""
+    """The plan of the latest request with changes after `revision`. The target may already have received it."""
 
     @property
     def attempted(self) -> int:

@@ -1,4 +1,4 @@
-"""Delivers one webhook: sends all changes that its owner may read, in order, retrying until the target accepts.
+"""Delivers one webhook: reads changes with its owner's rights, and sends them in order, retrying after failures.
 
 Before a request is sent, its `Plan`, which says which changes the request contains, is saved with the progress.
 Whichever node continues the delivery therefore repeats at most that request, with the same body and the same id.
@@ -200,7 +200,7 @@ class Delivery:
             return refusal
         self._metrics.accepted.observe(perf_counter() - began)
         self._metrics.failing[self.webhook.id] = False
-        # Within a revision, only the plan tells how far the delivery has come.
+        # Keep the plan if the request completed no revision, because only the plan says which changes were delivered.
         plan = request.plan if request.revision == self._progress.revision else None
         self._progress = Progress(
             request.revision, waiting=True, deliveries=self._with(sent), request=plan
@@ -224,7 +224,7 @@ class Delivery:
         return pause_s
 
     def _check_owner(self) -> None:
-        """Raises RequestError if the owner has lost its rights since the last attempt, or was replaced."""
+        """Raises RequestError if the owner has lost its rights since the last attempt, or was deleted."""
         webhook, accounts = self.webhook, self._owner.state.accounts
         if accounts.enabled and not webhook.owner:
             raise permission_denied(

@@ -96,8 +96,8 @@ class WebhookReply(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="The user who created the webhook. The webhook delivers only changes that this user may "
-                "read."
+                description="The user who created the webhook. The webhook delivers only while this user may read "
+                "all keys that it selects."
             ),
         ]
         | UnsetType

@@ -156,7 +156,7 @@ class WebhookManager:
         raise _busy(_CHANGED)
 
     async def test(self, client: Client, id: str, deadline_s: float | None = None) -> Sent:
-        """Sends a request without changes from this node, once. It does not count as a delivery."""
+        """Sends one test request from this node, without retries. The request is not recorded as a delivery."""
         await _read(client)
         webhook = self._find(client, id)
         self._require_networks()

@@ -69,7 +69,7 @@ class AuditReader:
     async def search_audit_log(self, call: HttpCall, query: AuditQuery) -> AuditEntries:
         """Returns logins, denials and administrative calls that this node has recorded. Needs the role root.
 
-        Repeats of a login or a denial appear up to a minute late.
+        Repeated logins or denials are combined into one entry, which appears up to a minute late.
         """
         call.node.require_root()
         wanted = Query(query.user, query.prefix, kind=query.event or "")

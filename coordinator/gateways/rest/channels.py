@@ -31,9 +31,9 @@ from coordinator.state.model import Access
 PIECE_SIZE_BYTES = 64 * 1024
 """The approximate maximum size of one write to a subscriber."""
 
-TextName = Annotated[str, Meta(description="The name, if it is UTF-8 text.")]
+TextName = Annotated[str, Meta(description="The channel name or pattern, if it is UTF-8 text.")]
 Base64Name = Annotated[
-    str, Meta(description="The name in base64, for a name that is not UTF-8 text.")
+    str, Meta(description="The channel name or pattern in base64, if it is not UTF-8 text.")
 ]
 Pattern = Annotated[
     bytes,
@@ -157,8 +157,8 @@ async def publish(call: HttpCall, query: Channel, body: bytes) -> Receivers:
 async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
     """Reports the messages of channels as Server-Sent Events.
 
-    The stream begins with the event `start`, followed by one `message` event for each message. Messages that are
-    published while a client reconnects are lost.
+    The stream begins with the event `start`, followed by exactly one `message` event for each message. Messages that
+    are published while a client reconnects are lost.
     """
     if (query.channel is None) == (query.pattern is None):
         raise invalid("channel", "is missing: give a channel, or else a pattern")

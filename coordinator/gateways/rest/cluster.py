@@ -37,7 +37,8 @@ class Member(Struct, kw_only=True):
     address: Annotated[
         str,
         Meta(
-            description="The address at which the member serves clients. It is empty while it is unknown."
+            description="The address at which the member serves clients. The field is empty until the address is "
+            "known."
         ),
     ]
     peer_address: Annotated[
@@ -90,7 +91,8 @@ class Cluster(Struct, kw_only=True):
     outage: Annotated[
         Outage | None,
         Meta(
-            description="Set if the replying node's state may be out of date, and null otherwise."
+            description="Describes the outage if the replying node's state may be out of date. Otherwise, the field "
+            "is null."
         ),
     ]
     members: list[Member]
@@ -115,8 +117,8 @@ class Node(Struct, kw_only=True):
     staleness_s: Annotated[
         float | None,
         Meta(
-            description="The number of seconds since the node last had applied all committed changes, or null if "
-            "that has not happened since it started."
+            description="The number of seconds since the node was last known to have applied all committed changes, "
+            "or null if it has not caught up since it started."
         ),
     ]
     trouble: Annotated[

@@ -67,11 +67,12 @@ class PrefixQuery(Filter, kw_only=True):
 
 
 async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamResponse:
-    """Sends the endpoints that a caller should use, at once and after each change, as Server-Sent Events.
+    """Streams the endpoints of a service that should receive requests, as Server-Sent Events.
 
-    Each event `endpoints` has `service`, `revision` and the whole list `endpoints`. An endpoint has `id`, `address`,
-    `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`, `state` and `guarded`. A slow caller gets only the
-    newest list. The node sends an event or a ping at least every 2 seconds.
+    An `endpoints` event is sent at once, and again after each change. It has `service`, `revision` and the whole list
+    `endpoints`. An endpoint has `id`, `address`, `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`,
+    `state` and `guarded`. A slow caller gets only the newest list. The node sends an event or a ping at least every 2
+    seconds.
 
     With the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends its last list, with
     `"stale": true`, and ends the stream.

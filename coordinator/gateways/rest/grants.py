@@ -106,7 +106,7 @@ async def list_purposes(call: HttpCall) -> Purposes:
 async def grants_of(
     permissions: Sequence[Permission], layout: Layout, slicer: TimeSlicer
 ) -> list[Grant]:
-    """Returns the purposes that permissions cover, and then all other permissions."""
+    """Groups permissions into the purposes that they make up, and lists the remaining permissions after those."""
     await slicer.step()
     held, grants = _held(permissions), []
     left = dict(held)

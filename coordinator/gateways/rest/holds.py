@@ -82,8 +82,8 @@ class HoldApi:
     ) -> web.StreamResponse:
         """Registers an instance for as long as the request is open, and streams its status as Server-Sent Events.
 
-        When the request fails, ends or is silent for 5 s, send it to the next node. docs/reference/services.md
-        describes the events.
+        When the request fails, ends or is silent for 5 s, the client should send it again to another node.
+        docs/reference/services.md describes the events.
         """
         with field_errors():
             instance = instance_of(query, body)

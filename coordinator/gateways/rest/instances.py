@@ -24,7 +24,7 @@ from coordinator.http_framework.values import Id, session_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
 UP = "up"
-"""Another word for `passing`."""
+"""Requests may use this alias for the state `passing`."""
 STATUSES = ("starting", "passing", "warning", "critical", "draining", "maintenance", "unknown")
 
 
@@ -72,7 +72,10 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
             "kept, unless the address, port or version has changed."
         ),
     ] = None
-    note: Annotated[str | None, Meta(description="The reason for the state.")] = None
+    note: Annotated[
+        str | None,
+        Meta(description="A text that explains why the instance is in the given `state`."),
+    ] = None
 
 
 class Registered(Struct, kw_only=True):

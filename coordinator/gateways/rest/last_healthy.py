@@ -25,7 +25,8 @@ async def _other_healthy(
 ) -> Instance | None:
     """Returns a healthy instance of a service that has none of these ids, if there is one.
 
-    The search begins at a random place, so that repeated attempts do not all depend on the same busy instance.
+    The search begins at a random place, so that repeated attempts do not all depend on one instance that keeps
+    changing.
     """
     instances = list(call.caller.catalog.service(service))
     start = random.randint(0, len(instances))

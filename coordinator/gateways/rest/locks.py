@@ -72,8 +72,8 @@ class Contender(Struct, kw_only=True):
     value: Annotated[
         str,
         Meta(
-            description="The first 256 bytes of the contender's value, which describes the program or is the "
-            "value that a candidate proclaims."
+            description="The first 256 bytes of the value in the contender's key. The value describes the program "
+            "or, in an election, is the value that the candidate publishes."
         ),
     ]
     session: Id | None

@@ -99,8 +99,8 @@ class Undrain(Struct, kw_only=True, forbid_unknown_fields=True):
     visible_only: Annotated[
         bool,
         Meta(
-            description="Report success even if the machine may also run services that the caller may not see, "
-            "and that are therefore left unchanged."
+            description="Report success once the instances that the caller may see are changed. Without this option, "
+            "a caller who may not see all services gets status 409, because the machine may have further instances."
         ),
     ] = False
 
@@ -169,7 +169,7 @@ class MachineApi:
         )
 
     async def read_machine(self, call: HttpCall, query: MachineQuery) -> Machine:
-        """Returns the instances that run on a machine, through whichever interface they registered."""
+        """Returns the instances that run on a machine, regardless of the API through which they were registered."""
         start, node = position_in(query.next), call.node
         found = await _find(call, query)
         impact = await impact_of(call, found.instances)

@@ -42,7 +42,8 @@ Partial = Annotated[
 Counts = Annotated[
     dict[str, int],
     Meta(
-        description="The row's 8 most frequent values of this field, each with its number of instances."
+        description="Maps the 8 most frequent versions, tags or services among the row's instances to their numbers "
+        "of instances."
     ),
 ]
 

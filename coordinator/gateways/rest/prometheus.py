@@ -28,8 +28,8 @@ class TargetsQuery(Struct, kw_only=True):
     healthy: Annotated[
         bool,
         Meta(
-            description="Return only healthy instances. If a service has none, return the instances that the guard "
-            "(self-preservation) keeps listed."
+            description="Return only healthy instances. If a service has none, return its guarded instances, which "
+            "the cluster keeps listed for a while although their sessions have ended."
         ),
     ] = False
     tag: Annotated[str, Meta(description="Return only instances with this tag.")] = ""

@@ -126,7 +126,10 @@ def _read(
 
 
 async def read_children(call: HttpCall, query: ChildrenQuery) -> Children:
-    """Returns the children of a path, a page at a time. The time for a page does not grow with their total number."""
+    """Returns the children of a path, a page at a time.
+
+    The time to read a page does not depend on the total number of children.
+    """
     node, path = call.node, query.path
     prefix = path if not path or path.endswith(SEPARATOR) else path + SEPARATOR
     after = position_of(query.next)

@@ -29,7 +29,7 @@ from coordinator.work.steps import TimeSlicer
 
 SLICE_KEYS = 1_000
 SLICE_SIZE_BYTES = 256 * 1024
-"""The number of bytes that are searched before other tasks get their turn. They take about a millisecond."""
+"""The number of bytes that are searched before other tasks get their turn. That takes about a millisecond."""
 
 
 class SearchQuery(Struct, kw_only=True):

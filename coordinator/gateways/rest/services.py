@@ -228,7 +228,8 @@ class ServiceQuery(Struct, kw_only=True):
     healthy: Annotated[
         bool,
         Meta(
-            description="Return only the endpoints that a caller should use, as in `/endpoints/{service}`."
+            description="Return only the instances that should receive requests, which are those that "
+            "`/endpoints/{service}` lists."
         ),
     ] = False
     proxies: (
@@ -255,7 +256,13 @@ class ServiceQuery(Struct, kw_only=True):
     text: Search = ""
     attention_first: AttentionFirst = False
     removed: Annotated[
-        int, Meta(ge=0, le=100, description="Return at most this many removed instances.")
+        int,
+        Meta(
+            ge=0,
+            le=100,
+            description="The maximum number of recently removed instances to list in the reply's field "
+            "`removed`.",
+        ),
     ] = 10
     overview: Annotated[
         bool,
@@ -271,7 +278,10 @@ class ServiceQuery(Struct, kw_only=True):
 
 
 class Overview(Struct, kw_only=True):
-    """The numbers of a service's instances. `matching` applies the filters; the other counts cover all instances."""
+    """Counts of a service's instances.
+
+    `matching` counts the instances that pass the request's filters; the other counts cover all instances.
+    """
 
     matching: int
     states: dict[str, int]
@@ -432,7 +442,7 @@ def check_id(found: instances.Instance, name: str) -> str:
 
 
 def _note(found: instances.Instance) -> str:
-    """Returns the reason for a state, which may begin with the name of a check."""
+    """Returns the note of an instance's state. A check's name at its start is replaced by the check's id."""
     name, colon, output = found.state.note.partition(":")
     return check_id(found, name) + colon + output if name in found.checks else found.state.note
 

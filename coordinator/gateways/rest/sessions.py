@@ -167,7 +167,7 @@ class SessionReader:
         """Returns the open sessions, a page at a time.
 
         `search` looks in ids, users, protocols, metadata and first keys. `text` does the same, and also matches a
-        session's exact number of keys. Its values `etcd` and `native` match the sessions whose `protocol` is null, too.
+        session's exact number of keys. `text=etcd` and `text=native` also match the sessions whose `protocol` is null.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)

@@ -21,7 +21,7 @@ from coordinator.http_framework.endpoints import Endpoint
 
 
 def using(call: HttpCall, service: str | None) -> AbstractContextManager[None]:
-    """Returns a context in which the caller is a subscriber of a service, unless it is the dashboard."""
+    """Returns a context that records the caller as a subscriber of a service. The dashboard is not recorded."""
     if service is None or PAGE_TOKEN in call.request.headers:
         return nullcontext()
     return call.caller.catalog.using(service, call.peer, "http")

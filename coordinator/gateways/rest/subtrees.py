@@ -158,7 +158,14 @@ class SummaryQuery(Struct, kw_only=True):
         | None
     ) = None
     since: (
-        Annotated[Revision, Meta(description="Report the keys written after this revision.")] | None
+        Annotated[
+            Revision,
+            Meta(
+                description="Also count the selected keys that were written after this revision, and name the first "
+                "few of them."
+            ),
+        ]
+        | None
     ) = None
 
 
@@ -197,8 +204,8 @@ class ImportQuery(Struct, kw_only=True):
     replace: Annotated[
         bool,
         Meta(
-            description="Also delete the keys under `prefix` that are not in the file. An export must then include "
-            "its last line with the total, which shows that the file is complete."
+            description="Also delete the keys under `prefix` that are not in the file. An export file must then end "
+            "with the line that gives its total number of keys, which shows that the file is complete."
         ),
     ] = False
     revision: (
@@ -289,8 +296,9 @@ class SubtreeApi:
         """Copies or renames a key, or all keys below a path, in one revision.
 
         The keys keep their ACLs, flags and sequence counters. Keys that belong to sessions can be renamed, but are not
-        copied. Live instances and locks in use are neither renamed nor copied. If root copies definitions that act with
-        other users' rights, such as webhooks, the copy takes one more revision for each of those users.
+        copied. Live instances and locks in use are neither renamed nor copied. Some keys, such as webhook definitions,
+        act with the rights of their owner. If root copies such keys of other users, each owner's keys are written in an
+        additional revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -439,8 +447,8 @@ class SubtreeApi:
         """Imports the keys of an export (JSON lines or CSV) in one revision.
 
         The body may also be the output of `consul kv export` or `etcdctl get -w json`, and may have any byte-order mark
-        and line endings. If root imports definitions that act with other users' rights, such as webhooks, the import
-        takes one more revision for each of those users.
+        and line endings. Some keys, such as webhook definitions, act with the rights of their owner. If root imports
+        such keys of other users, each owner's keys are written in an additional revision.
         """
         node = call.node
         items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)
@@ -494,8 +502,8 @@ async def _require_unwritten(node: UserNode, keys: Sequence[bytes], revision: in
 def _guard(plan: Plan, ascending: Sequence[bytes], revision: int) -> None:
     """Makes a plan fail if one of the keys is written after a revision.
 
-    If there is no room for a comparison of each key, their whole range is compared. That is only the second choice,
-    because the range may contain other keys that are busy, or that the user may not read.
+    If one comparison per key would make the transaction too large, the whole range of the keys is compared instead.
+    That is only a fallback, because the range may contain other keys that change often, or that the user may not read.
     """
     former = plan.compares
     plan.compares = [*former, *(nothing_new(Selector(key), revision) for key in ascending)]
@@ -550,7 +558,7 @@ async def _parse(
 
 
 def _reach(coverage: Coverage, prefix: bytes) -> bytes:
-    """Returns the part of a prefix that a file may replace. Raises RequestError if there is none."""
+    """Returns the prefix, within `prefix`, whose keys a file may replace. Raises RequestError if there is none."""
     if (reach := coverage.reach(prefix)) is None:
         raise invalid("the file", "has no keys, and does not show what was exported")
     if coverage.common is not None and not coverage.copies_keys:

@@ -106,7 +106,8 @@ class Watch(Struct, kw_only=True):
 async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
     """Reports every change of the selected keys, in order, as Server-Sent Events.
 
-    The id of an event is its revision. A client that reconnects with the header Last-Event-ID misses nothing.
+    With `wait`, the reply is one JSON document instead of a stream. The id of an event is its revision. A client that
+    reconnects with the header Last-Event-ID misses nothing.
     """
     selector = select(call.node.limits, query.prefix, query.key, query.service)
     start = await _start(call, query.start)
@@ -115,7 +116,7 @@ async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
     elif query.wait is None:
         call.node.require_some(Access.READ, selector)
     else:
-        # A change of rights between two polls would go unnoticed.
+        # Refuse `readable` for long polls, because a change of rights between two polls would go unnoticed.
         raise invalid("readable", "excludes wait")
     with using(call, followed(selector)):
         if query.wait is not None:
