@@ -18,7 +18,7 @@ class OverBudget(Exception):
 
 
 class Budget:
-    """The steps that a piece of work may still take."""
+    """Counts down the steps that a piece of work may still take."""
 
     __slots__ = ("left",)
 

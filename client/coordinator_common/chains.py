@@ -38,7 +38,8 @@ class Authorities:
     is_signed_by: Callable[[Certificate, Certificate], bool] = lambda certificate, issuer: True
     """The function that checks whether a certificate was signed by an issuer.
 
-    The default accepts every signature, so names alone link a chain. That is safe only for a program's own files.
+    The default accepts every signature, so a chain is built only by matching issuer names to subject names. That is
+    safe only for a program's own files.
     """
     up_to_roots: bool = False
     """Whether a peer's chain is verified up to its root if the file has the whole chain.
@@ -97,7 +98,7 @@ class Authorities:
             if issuer is None:
                 break
             chain.append(issuer)
-            # A CA that changes its key appears twice in a chain. Allowing no more than that limits the number of
+            # A CA that changes its key appears twice in a chain. Allowing each name at most twice limits the number of
             # signatures that a peer can make us verify.
             if sum(each.subject == issuer.subject for each in chain) > 1:
                 intermediates = [each for each in intermediates if each.subject != issuer.subject]

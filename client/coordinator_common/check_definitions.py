@@ -30,7 +30,7 @@ ALIAS_INTERVAL_S = 30.0
 """The interval of an alias check.
 
 An alias check runs whenever the instance that it copies changes. The interval only matters if the result could not be
-written at that time.
+written after such a change.
 """
 
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")
@@ -116,7 +116,10 @@ class Check(msgspec.Struct, frozen=True):
     """A valid check."""
 
     target: Target | None
-    """The target that the nodes probe. It is None for an alias, and for a TTL check, which the service reports."""
+    """The target that the nodes probe.
+
+    It is None for an alias check, and for a TTL check, whose result the service reports itself.
+    """
     interval_s: float
     timeout_s: float
     failures_before_critical: int
@@ -127,7 +130,7 @@ class Check(msgspec.Struct, frozen=True):
     """Whether the check may connect to a loopback address of the node that runs it."""
     alias: Alias | None = None
     failures_before_warning: int = 0
-    """After this many failures, a passing check becomes `warning`. With 0, it passes until it is critical."""
+    """The number of failures after which a passing check becomes `warning`. 0 means that it skips `warning`."""
 
 
 def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_min: int) -> Check:

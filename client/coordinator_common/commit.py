@@ -1,6 +1,6 @@
 """Finds the git commit that this code was built from, which tells builds of the same version apart.
 
-`hatch_build.py` runs this file alone, so it imports only the standard library.
+`hatch_build.py` runs this file outside its package, so the file imports only the standard library.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ def find_commit(package: Path) -> str:
     `package` is the path of the folder `coordinator_common`.
     """
     found, top = _read(package / STAMP), package.parent.parent
-    # Ask git only in Coordinator's own checkout: the library may have been copied into another project's repository.
+    # Read git's files only in Coordinator's own checkout: the library may have been copied into another project's
+    # repository.
     if not found and _read(top / "client" / "hatch_build.py"):
         found = _head(top)
     return found if re.fullmatch(r"[0-9a-f]{40,64}", found) else ""

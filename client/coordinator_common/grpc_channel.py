@@ -46,7 +46,7 @@ def open_channel(
     import grpc.aio  # Imported late: it takes 9 MiB, and most programs open no channel.
 
     api = grpc.aio if aio else grpc
-    # Of two options with the same name, gRPC takes the first. So a caller can still ask for the proxy.
+    # If two options have the same name, gRPC uses the first. So the caller's `options` can still enable the proxy.
     direct = [*options, ("grpc.enable_http_proxy", 0)]
     if credentials is None:
         return api.insecure_channel(target, direct, **named)

@@ -88,9 +88,10 @@ def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
 def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
     """Yields the key ranges to revoke when a purpose is taken from a role.
 
-    It skips ranges that the role lacks, and shared ranges that the role still needs for another purpose. If the role
-    holds the purpose's own ranges only with a different access, it has them for another reason, and nothing is revoked.
-    None is yielded between steps, so that a node can yield to the event loop.
+    It skips ranges that the role lacks, and shared ranges that the role still needs for another purpose. Nothing is
+    revoked if the role's access to the unshared ranges differs from the access that the purpose grants, because those
+    permissions were then granted for another reason. None is yielded between steps, so that a node can yield to the
+    event loop.
     """
     own = [keys for keys in parts if keys in held and keys not in shared]
     if own and all(held[keys] != parts[keys] for keys in own):

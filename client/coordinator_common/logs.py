@@ -10,9 +10,10 @@ from contextvars import ContextVar
 from typing import Any
 
 postponement = ContextVar[Callable[[Callable[[], None]], None] | None]("postponement", default=None)
-"""The function that passes a thread's log calls to the waiting caller for which the thread works, or None.
+"""The function that defers the current thread's log calls, or None if the thread logs directly.
 
-See `coordinator_client._process.handover`.
+It is set while a thread does work for a waiting caller, which then emits the log records itself. See
+`coordinator_client._process.handover`.
 """
 
 

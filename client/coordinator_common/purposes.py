@@ -53,7 +53,7 @@ class Part(NamedTuple):
         return Keys(key.encode(errors="surrogateescape"), self.pattern.endswith("*"))
 
     def after_head(self, key: bytes, layout: Layout) -> str | None:
-        """Returns the rest of a key, from where the pattern has `{name}`, or None if the text before that differs."""
+        """Strips the part of the pattern before `{name}` from a key. Returns None if the key lacks that prefix."""
         head = Part(self.access, self.pattern.partition("{name}")[0]).keys("", layout).key
         return key[len(head) :].decode(errors="surrogateescape") if key.startswith(head) else None
 
@@ -289,7 +289,7 @@ _SUGGESTED = {
     READ: (LOCKS, QUEUES, DISCOVER),
     WRITE: (LOCKS, QUEUES, REGISTER, MACHINE, TOPICS, FLAGS, SETTINGS),
 }
-"""The purposes that a denial may suggest, by the access that was denied.
+"""The purposes that a permission error may suggest granting, by the kind of access that was denied.
 
 A denied reader is not told to ask for write access, except for locks and queues, where reading alone is useless.
 """

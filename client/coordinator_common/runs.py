@@ -30,7 +30,7 @@ from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
 VERSIONS_MAX = 100
 """How many of the newest versions of each key are searched for a run."""
 PRESUMED_MS_MAX = 300_000
-"""A program that does not name its run may count as the same run for this long after its session has ended."""
+"""If a program does not identify its run, it may still count as the same run for this long after its session ended."""
 STOPPING_STATUSES = ("draining", "critical")
 """Programs often stop with these statuses. A restarted program that inherited such a status would never get calls."""
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
@@ -41,7 +41,7 @@ RESUMES = "resumes"
 That status takes effect only when the run registers again.
 """
 BY_PROGRAM = "by_program"
-"""This field marks a state with which a program begins a maintenance, or ends a maintenance or a drain.
+"""The field that marks a state which the program itself wrote, to begin maintenance or to end maintenance or a drain.
 
 Unlike the same change by an operator, such a state has no effect on older runs.
 """
@@ -55,8 +55,8 @@ _RANK = re.compile(rb',"first_revision":\d+\}\Z')
 def is_successor(old: bytes, new: bytes) -> bool:
     """Returns whether the definition `new` has another address, port or version than the definition `old`.
 
-    If so, the check results of `old` never apply to `new`. If the program does not name its run, `new` also counts as
-    the definition of a new run.
+    If so, the check results of `old` never apply to `new`. If the program does not identify its run, `new` also counts
+    as the definition of a new run.
     """
     return old != new and _program(old) != _program(new)
 
@@ -90,7 +90,7 @@ class Memory(NamedTuple):
     definition: Version
     """The last version of the definition that the run wrote."""
     state: InstanceState | None
-    """The run's last state, set by the program or an operator but not by the guard, or None if it is unknown."""
+    """The last state that the program or an operator (not the guard) set for the run, or None if it is unknown."""
     later: Sequence[Version]
     """The writes and deletes of the definition's key after `definition`, the oldest first."""
 
@@ -161,7 +161,7 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
         state = InstanceState() if version.cause else _state_set(version.kv.value)
         if kept is not None:
             # `kept` is a drain or maintenance that the guard has marked. If the operator gave no note, the guard added
-            # its own, so the version before is returned, which has no note.
+            # its own note. In that case, return the previous version, which has no note.
             return state if state == InstanceState(kept.status) else kept
         if state.guarded and state.status == "critical":
             # The guard never overwrites a drain or maintenance with `critical`. So any drain or maintenance in the
@@ -223,8 +223,8 @@ def state_kept(
     has no state, a guarded or restored value is kept only if it is a drain or maintenance.
 
     `uncertain` means that the program may have restarted, because it sends the same request when it starts. It then
-    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value. Nor does it
-    keep the state of a stopping run, which nobody could end.
+    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value. Nor does it keep
+    the final drain of a stopping run (see `is_final`), because nobody could end that drain.
     """
     present = None if found is None else _state_set(found)
     if uncertain and any(each and is_final(each) for each in (present, run.state if run else None)):
@@ -317,7 +317,8 @@ def rank_of(definition: StoredValue) -> int:
 def has_precedence(rank: int, other: StoredValue, *, guarded: bool) -> bool:
     """Returns whether a run with this rank, which registers again, takes the id from the definition `other`.
 
-    The run that started last is listed. `guarded` says that only the guard keeps `other`, which then counts as removed.
+    The run that started last is listed. `guarded` means that `other` has lost its session and is only kept by the
+    guard. In that case, `other` always loses the id.
     """
     return guarded or rank_of(other) < rank
 

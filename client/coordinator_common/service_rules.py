@@ -46,7 +46,7 @@ FULL_ID_SIZE_MAX = 512
 
 
 def portable_service(name: str) -> str:
-    """Returns the name of a service as it is in keys and in DNS. All spellings with the same result are one service."""
+    """Returns the name of a service as it is in keys and in DNS. Names with equal results mean the same service."""
     if not name or SERVICE_PATTERN.fullmatch(name):
         return name
     lower = name.lower()

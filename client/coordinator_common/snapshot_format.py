@@ -24,7 +24,7 @@ new_digest = partial(hashlib.blake2b, digest_size=16)
 
 STATE_MAGIC = b"CSTATE"
 FLOOR = b"floor"
-"""The name of the counter that stores the floor.
+"""The name of the counter that stores the floor, which is the starting number for new sequence counters.
 
 Sequential keys get their numbers from a counter of their parent prefix. If a parent has no counter, its numbers start
 at the floor. The name can't collide with a parent, because it does not end with a slash.

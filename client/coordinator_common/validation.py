@@ -1,4 +1,4 @@
-"""Checks arguments: each function returns the argument as it is sent, or raises InvalidArgument.
+"""Checks arguments, and raises InvalidArgument if they are invalid. Most checks return the argument, ready to send.
 
 The error message is a sentence that starts with the name of the argument.
 """

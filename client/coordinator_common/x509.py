@@ -67,7 +67,10 @@ class Certificate:
     addresses: tuple[bytes, ...]
     """The IP addresses for which the certificate is valid, as packed bytes."""
     label: str
-    """The common name with a short hash, by which people and members tell CAs apart. It is equal in all releases."""
+    """The common name with a short hash, by which people and members tell CAs apart.
+
+    All releases compute the same label for a certificate.
+    """
 
     @property
     def is_root(self) -> bool:

@@ -1,6 +1,7 @@
 """The client ids in xDS bootstrap files.
 
-When a stale node refuses a client, the id tells the node whether that client has other servers to try.
+When a node refuses a client because the node's data is stale, the id tells the node whether that client has other
+servers to try.
 """
 
 ID_WITH_ONE_SERVER = "coordinator-client/one-server"

@@ -263,14 +263,15 @@ def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
 def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat: bool) -> int:
     """Returns how many steps of an entry, from `at`, form its key in a mapping.
 
-    `known` is the number of steps in a key that some document writes at this place. `flat` says that the entry's format
-    has no nesting.
+    `known` is the number of steps in the longest matching key that any document has in this mapping. `flat` is whether
+    the entry's format has no nesting, like `.properties`.
     """
     rest = entry.steps[at + 1 :]
     longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
     lengths = list(range(1, longest + 1))
     if values.fields is not None:
-        # Limit the key's length, so that a nested or empty property that matches no field does not become a key itself.
+        # Limit the key's length, so that the name of a nested or empty property that matches no field is not mistaken
+        # for a part of the key.
         most = (
             longest
             if flat

@@ -100,7 +100,10 @@ def _without_dates(value: Any) -> Any:
 
 
 def _read_properties(content: bytes, as_written: bool) -> list[Value]:
-    """Returns the documents of a `.properties` file, which `#---` separates. As in Java, the last value wins."""
+    """Returns the documents of a `.properties` file, which `#---` separates.
+
+    As in Java, the last value of a repeated key wins.
+    """
     import javaproperties
 
     documents: list[dict[str, Value]] = [{}]
@@ -186,7 +189,7 @@ def read_document(
     except InvalidDocument:
         raise
     except ValueError as error:
-        # For example, a number has thousands of digits.
+        # A parser raises ValueError if, for example, a number has thousands of digits.
         raise InvalidDocument(str(error)) from None
     found = []
     for part in parts:

@@ -23,7 +23,7 @@ ROOT = "/config/"
 SHARED = "application"
 """The name of the shared application, whose documents also apply to all other applications."""
 DEFAULT_LABEL = "main"
-"""The label of keys that name no label."""
+"""The label of keys without `@LABEL`. As in Spring Cloud Config, a label selects a separate set of documents."""
 FILES = "files/"
 """Single values whose names begin with this prefix are files, not properties."""
 

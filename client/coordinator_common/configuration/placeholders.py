@@ -23,7 +23,7 @@ _BRACES = re.compile(r"\$\{|\{|\}")
 
 
 def text_of(value: Leaf) -> str:
-    """Returns a value as text, as Java writes it."""
+    """Formats a value as Java would. Null, an empty list and an empty mapping become the empty string."""
     if value is None or value == [] or value == {}:
         return ""
     if isinstance(value, bool):
@@ -71,7 +71,7 @@ class Resolver:
         self._left = LENGTH_MAX
 
     def fill(self, text: str, owner: str = "") -> str:
-        """Returns a text with its placeholders replaced. `owner` is the property whose value the text is.
+        """Returns a text with its placeholders replaced. `owner` is the property that has this text as its value.
 
         Raises InvalidDocument.
         """

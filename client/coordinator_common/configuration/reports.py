@@ -15,7 +15,10 @@ Stored = tuple[bytes, bytes, int]
 
 
 class Version(msgspec.Struct, frozen=True):
-    """Identifies a state of an application's keys: a write raises `revision`, and a delete lowers the count `keys`."""
+    """Identifies a state of an application's keys by their newest revision and their number.
+
+    Every change alters the pair: a write raises `revision`, and a delete lowers `keys`.
+    """
 
     revision: int
     keys: int

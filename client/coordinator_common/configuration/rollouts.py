@@ -53,7 +53,7 @@ class NextVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )
 
     def encode(self) -> bytes:
-        """Returns the next version as the value of its key."""
+        """Encodes the next version as JSON, to be stored in the `+next` key."""
         return msgspec.json.encode(self)
 
 

@@ -83,7 +83,10 @@ def read_duration(value: Leaf, text: str) -> Any:
 
 
 def choice_of(choices: Sequence[Any]) -> Reader:
-    """Returns a reader for the values of a `Literal`, or for an enum's members by value or name in any spelling."""
+    """Returns a reader for the values of a `Literal` or the members of an enum.
+
+    A document may give a member by its value or by its name, regardless of case, `-` and `_`.
+    """
     values = [each.value if isinstance(each, enum.Enum) else each for each in choices]
     by_name = {each.name: each.value for each in choices if isinstance(each, enum.Enum)}
     by_text: dict[str, Any] = {}

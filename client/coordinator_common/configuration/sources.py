@@ -102,13 +102,13 @@ def find_sources(
     """
     documents = Documents(entries, request)
     platform = request.platform or platform_of(environment or {})
-    # A program without a profile leaves the choice to `spring.profiles.active`.
+    # If the program requests no specific profile, `spring.profiles.active` chooses the profiles.
     requested = () if request.profiles == (DEFAULT_PROFILE,) else request.profiles
     return documents.sources(documents.profiles(requested, platform, environment), platform)
 
 
 class Documents:
-    """The documents and single values with the label of a request. They are read when they are needed."""
+    """The documents and single values that have the requested label. Each is parsed on first use."""
 
     def __init__(self, entries: Iterable[tuple[bytes, bytes]], request: Request) -> None:
         """Indexes `entries`, which are keys with their values. Keys with another label are ignored."""

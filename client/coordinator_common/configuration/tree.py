@@ -42,7 +42,10 @@ def entries_of(sources: Iterable[Properties]) -> list[SourceProperty]:
 
 
 def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor]]:
-    """Returns the winning entry for a node itself, and the cursors below the node. Any other value wins over `{}`."""
+    """Returns the entry that gives a node its own value, if any, and the cursors that lead below the node.
+
+    The entry with the highest precedence wins, except that an empty mapping loses to any other value.
+    """
     spend(4 + len(cursors))
     own, below = None, []
     for cursor in cursors:
@@ -75,7 +78,10 @@ def values_of(tree: Tree, value_of: Callable[[SourceProperty], Any]) -> Any:
 
 
 def written_length(cursor: Cursor) -> int:
-    """Returns how many steps the document writes as one key at a cursor; 1 if that key began before the cursor."""
+    """Returns how many steps, starting at a cursor, the document writes as one key: 2 for `example.com: 5`.
+
+    Returns 1 if the cursor is in the middle of such a key.
+    """
     entry, at = cursor
     if entry.steps[at].joined or entry.steps[at].kind is not Kind.WORD:
         return 1
@@ -121,7 +127,7 @@ class Merger:
     winners: list[tuple[Steps, SourceProperty]] = field(default_factory=list)
     """The entries that ended up in the tree, each with the steps that lead to it."""
     gaps: list[SourceProperty] = field(default_factory=list)
-    """Entries that try to change a part of a list."""
+    """The entries that try to override single elements of a list, although a list can only be replaced whole."""
 
     def document(self, entries: Iterable[SourceProperty]) -> dict[str, Tree]:
         """Returns the tree of a whole document, given all entries of its sources."""

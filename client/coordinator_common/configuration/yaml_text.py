@@ -48,12 +48,15 @@ def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
 
 
 def read_yaml_as_json(text: str) -> list[Value]:
-    """Like `read_yaml`, but reads YAML 1.2 and makes all keys text, for YAML that replaces JSON, as in flagd."""
+    """Like `read_yaml`, but reads YAML 1.2 and converts all keys to strings.
+
+    Use it for files that may be written in either JSON or YAML, such as flagd's files.
+    """
     return list(_JsonReader(text, as_written=False).documents())
 
 
 def scalar(text: str) -> str | int | float | bool | None:
-    """Returns the value that a text without quotes stands for."""
+    """Parses an unquoted YAML scalar as null, a boolean or a number. Any other text is returned unchanged."""
     if text in _NULLS:
         return None
     if text in _BOOLEANS:

@@ -35,7 +35,7 @@ class Backups(Struct, frozen=True, kw_only=True):
 
 
 class Postponement(Struct, frozen=True, kw_only=True):
-    """The sessions whose expiry a leader postpones for one reason."""
+    """A group of sessions whose expiry the leader postpones, all for the same reason."""
 
     cause: str = ""
     member: int = 0

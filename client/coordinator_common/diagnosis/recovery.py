@@ -1,4 +1,7 @@
-"""The recovery advice that `coordctl doctor`, nodes and commands give if they haven't read every copy of the data."""
+"""The advice on how to recover a cluster when it is not known which copy of the data is the most complete.
+
+`coordctl doctor`, the nodes and other commands give this advice if they haven't read every copy themselves.
+"""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ class _Case:
 
     @property
     def has_majority(self) -> bool:
-        """Whether a majority of the voters runs and can write, which every change of the members needs."""
+        """Whether a majority of the voters runs and can write, as is required for any membership change."""
         voters = [each.vitals for each in self.cluster.members if each.voter]
         working = sum(vitals is not None and vitals.trouble != "disk-hangs" for vitals in voters)
         return 2 * working > len(voters)
@@ -648,7 +648,7 @@ def _backups(case: _Case) -> _Found:
             continue
         now_s = vitals.time_s
         if each.clock_offset_s is not None:
-            # Backups are dated by the median of the members' clocks.
+            # Convert the member's time to the median of all members' clocks, which backups use for their timestamps.
             now_s += median_low(case.clocks)[0] - each.clock_offset_s
         age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
         if backups.error:
@@ -673,7 +673,10 @@ def _backups(case: _Case) -> _Found:
 
 
 def _advice_on_unreachable(why: str) -> str:
-    """Chooses advice by the wording of `tls.explain`, as gRPC reports a failed handshake only as text."""
+    """Returns the advice for a member that clients can't reach. `why` is the message from `tls.explain`.
+
+    The advice depends on words in that message, because gRPC reports a failed handshake only as text.
+    """
     if "its certificate" in why:
         return (
             "Check that its `tls_cert_file` is valid, names this host and has its intermediate authorities, and that "

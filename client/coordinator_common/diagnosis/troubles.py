@@ -1,4 +1,4 @@
-"""Troubles: the health conditions that a running member can have, each with the least drastic step that helps.
+"""The health problems ("troubles") that a running member can have, each with its least drastic remedy.
 
 The member's log and `coordctl doctor` use the same texts.
 """
@@ -25,11 +25,11 @@ Trouble = Literal[
 ]
 
 UNFIT: tuple[Trouble, ...] = ("disk-hangs", "cut-off", "behind")
-"""The troubles with which a member does not help to commit entries."""
+"""The troubles that keep a member from helping to commit log entries."""
 ABSENT: tuple[Trouble, ...] = (*UNFIT, "disk-low", "journal-lost")
-"""The troubles with which a member acknowledges no entries or does not vote.
+"""The troubles that keep a member from acknowledging log entries or from voting.
 
-A member that is low on disk space takes part again if it is needed.
+A member that is low on disk space takes part again if the cluster needs it for a majority.
 """
 
 TROUBLES: Mapping[str, tuple[str, str]] = {

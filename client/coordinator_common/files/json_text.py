@@ -19,7 +19,7 @@ class _NoNumber(Exception):
 
 
 def as_utf8(content: bytes) -> bytes:
-    """Returns JSON in UTF-8 without a byte-order mark, for fast readers. Raises InvalidDocument."""
+    """Converts JSON to UTF-8 without a byte-order mark, which msgspec requires. Raises InvalidDocument."""
     # Content that begins with two ASCII characters is UTF-8 without a mark. Line ends need no conversion, because JSON
     # treats them as white space.
     start = content[:2]
@@ -29,7 +29,8 @@ def as_utf8(content: bytes) -> bytes:
 def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
     """Parses JSON text, as `decode` returns it. Raises InvalidDocument, which names the line or the key.
 
-    `fraction` converts the numbers that are not whole. By default they become floats, which must be finite.
+    `fraction` converts the numbers that are written with a decimal point or an exponent. By default they become floats,
+    which must be finite.
     """
     try:
         return json.loads(

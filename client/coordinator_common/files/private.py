@@ -1,4 +1,6 @@
-"""Writes files that only their owner can ever read, such as backups, exports and stored views.
+"""Writes files that only their owner can read, even while they are being written.
+
+Examples are backups, exports and the client's cache files.
 
 An existing file is replaced, never overwritten: it may have wider permissions, or be open in another user's process.
 """

@@ -55,7 +55,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A rollout as it was written, before steps were taken or removed."""
+    """A rollout's original percentage and steps, from before any steps were taken or removed."""
 
     percent: float = 0
     steps: tuple[Step, ...] = msgspec.field(name="then", default=())

@@ -35,7 +35,7 @@ STATIC, MATCH, DEFAULT, SPLIT, OFF, ERROR = (
     "DISABLED",
     "ERROR",
 )
-"""The reasons for a value, named as in OpenFeature.
+"""The reasons that an evaluation can give for its result, named as in OpenFeature.
 
 In this order they mean: everybody gets this value; a rule applied; no rule applied; a rollout chose the value by the
 user's hash; the flag is disabled; the evaluation failed.

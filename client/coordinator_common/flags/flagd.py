@@ -169,7 +169,7 @@ class _Expansion:
         return rule
 
     def _resolve(self, rule: Any) -> Any:
-        """Follows references until there is a rule."""
+        """Follows `$ref` references until it reaches a rule that is not a reference, and returns that rule."""
         while isinstance(rule, dict) and "$ref" in rule:
             name = rule["$ref"]
             if not isinstance(name, str) or name not in self._shared:

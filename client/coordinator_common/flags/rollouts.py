@@ -22,7 +22,7 @@ from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.switch import keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
-"""How many versions of a flag `overruled` needs to reach back to the beginning of the longest schedule."""
+"""The number of a flag's versions that `overruled` needs in order to see even the longest schedule from its start."""
 
 
 def active(definition: Definition) -> Rollout | None:
@@ -78,7 +78,8 @@ def resumed(rollout: Rollout, percent: float) -> Rollout:
 def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
     """Returns the rollout to store when a write replaces the rollout `before` by `after`.
 
-    A stopped schedule stays stopped. Lowering the percentage stops the schedule, unless all steps of `after` are new.
+    A write that raises `Schedule.resumed` is stored as it is. Otherwise, a stopped schedule stays stopped. Lowering the
+    percentage stops the schedule, unless all steps of `after` are new.
     """
     if before is None or _is_stopped(after):
         return after
@@ -96,7 +97,7 @@ def _is_stopped(rollout: Rollout) -> bool:
 
 
 def _prevent_restart(before: Rollout, after: Rollout) -> Rollout:
-    """Returns `after`, but stopped if it only repeats the stopped schedule of `before`, in full or in part."""
+    """Returns `after`, or a stopped copy of it if it only repeats all or part of the stopped schedule of `before`."""
     old, new = before.as_written(), after.as_written()
     same_schedule = new.percent == old.percent and new.steps == old.steps
     has_finished = after.schedule is not None and not after.steps
@@ -110,7 +111,7 @@ def _prevent_restart(before: Rollout, after: Rollout) -> Rollout:
 
 
 def _stop_if_lowered(before: Rollout, after: Rollout) -> Rollout:
-    """Returns `after`, but stopped if it lowers the percentage of a schedule without starting an entirely new one."""
+    """Returns `after`, or a stopped copy of it if it lowers the percentage without starting a wholly new schedule."""
     old = before.as_written()
     lowers = after.percent < before.percent
     same_variant = after.variant == before.variant
@@ -168,7 +169,7 @@ def replacing(before: bytes, value: bytes) -> Replacement:
 def why_steps_ended(before: Definition | None, after: Definition) -> str:
     """Returns why a change has removed all steps of a rollout.
 
-    Returns an empty string if it hasn't, or if it gives no reason.
+    Returns an empty string if the change did not remove all steps, or recorded no reason.
     """
     had_steps = before and before.rollout and before.rollout.steps
     return after.rollout.stopped if had_steps and after.rollout and not after.rollout.steps else ""

@@ -133,9 +133,10 @@ def stays_off_notice(name: str) -> str:
 
 
 def gets_if_reduced(before: bytes, value: bytes) -> str:
-    """Returns what users get if writing `value` over `before` takes the on variant away from some of them.
+    """Checks whether writing `value` over `before` takes the on variant away from some users.
 
-    That happens when a deployment undoes `flag on` or `flag rollout`. In all other cases, the result is empty.
+    That happens when a deployment undoes `flag on` or `flag rollout`. If so, it returns a description of the variants
+    that users get afterwards. Otherwise, it returns an empty string.
     """
     if not before or before == value:
         return ""

@@ -50,7 +50,7 @@ class FlagTable(Generic[RecordT]):
         """The error of each flag whose current definition is invalid, by the flag's name."""
 
     def put(self, record: RecordT) -> str | None:
-        """Applies a written key. Returns the name of the flag if it has changed."""
+        """Updates the table after a key was written. Returns the name of the flag if it has changed."""
         key = name_of(record.key)
         try:
             if (fault := key_fault(key)) is not None:
@@ -68,7 +68,7 @@ class FlagTable(Generic[RecordT]):
         return key
 
     def delete(self, key: bytes) -> str | None:
-        """Applies a deleted key. Returns the name of the flag if there was one."""
+        """Updates the table after a key was deleted. Returns the name of the flag if the table had that flag."""
         name = name_of(key)
         self.faults.pop(name, None)
         self.records.pop(name, None)

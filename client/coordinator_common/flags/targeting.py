@@ -3,8 +3,8 @@
 The rule language is flagd's: JsonLogic (https://jsonlogic.com) with `fractional`, `starts_with`, `ends_with` and
 `sem_ver`.
 
-A function is made once for each definition, so that an evaluation takes about a microsecond. `map`, `filter`, `all`,
-`some` and `none` can't contain each other.
+Each rule is compiled only once, so that an evaluation takes about a microsecond. `map`, `filter`, `all`, `some` and
+`none` can't contain each other.
 
 An evaluation has a budget of steps (see `budget.py`). Each operator takes time in proportion to the size of its values,
 so it is enough to count the operations, and to count the size of each value once, at its origin: constants when the
@@ -240,7 +240,7 @@ class _Builder:
         return lambda run, data: _as_ids(logic(run, data))
 
     def _search(self, item: Logic, among: Any, depth: int, of_ids: bool) -> Logic:
-        """Returns the function for `in`. Its list may be long, as a search takes little time for each item."""
+        """Returns the function for `in`. Searching is cheap, so a list item costs only a fraction of a budget step."""
         container: Logic
         if isinstance(among, list) and _SIMPLE.issuperset(kinds := set(map(type, among))):
             self._size.spend(size := 1 + len(among) // SEARCHED_PER_STEP)

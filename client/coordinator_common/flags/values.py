@@ -77,7 +77,7 @@ def user_id(user: Any) -> str | None:
 
 
 def is_user_id(user: Any) -> bool:
-    """Returns whether a value can identify a user, which needs a text that is stable and differs between users."""
+    """Returns whether a value can identify a user, meaning that its string form is stable and unique to the user."""
     try:
         if isinstance(user, str | bytes):
             return True
@@ -97,7 +97,7 @@ def is_user_id(user: Any) -> bool:
 
 
 def truth(value: Any) -> bool:
-    """Returns whether a value counts as true. Unlike in Python, an empty object does."""
+    """Returns whether a value counts as true. Unlike in Python, an empty mapping is true."""
     if value is False or value is None:
         return False
     if isinstance(value, Mapping):

@@ -95,7 +95,7 @@ class Stream(msgspec.Struct, gc=False):
     """Bytes of announced content (`content-length`) that were not received yet; negative if none was announced."""
     received_end: bool = False
     sent_end: bool = False
-    """Whether our end of the stream has been sent or is waiting in `queue`."""
+    """Whether our last frame on the stream (END_STREAM) has been sent or is waiting in `queue`."""
     headers_received: bool = True
     """Whether the peer has sent its headers. It is false while a client waits for the headers of the response."""
     unread: int = 0
@@ -105,7 +105,7 @@ class Stream(msgspec.Struct, gc=False):
     send_window_delta: int = 0
     """Our send window minus the peer's initial window size. A new initial size thus moves all windows at once."""
     queue: deque[tuple[bytes, int]] | None = None
-    """Pieces that wait for a window, in order, with their types."""
+    """The content and trailers that wait for the flow-control window to open, in order, each with its piece type."""
     queue_offset: int = 0
     """How many bytes of the first piece in `queue` were sent."""
     unsent: int = 0
@@ -163,7 +163,7 @@ class Connection(ABC):
         self._ended = False
         self._buffer = bytearray()  # The beginning of an incomplete frame.
         self._needed_size_bytes = 0  # The size that `_buffer` must reach before it is parsed again.
-        # The only type of frame that is allowed next, if there is just one.
+        # The type that the next frame must have, or None if no particular type is required.
         self._required_type: int | None = SETTINGS
         # An incomplete header block: its stream, flags and fragments.
         self._block_stream_id = 0
@@ -670,7 +670,7 @@ class Connection(ABC):
 
     @abstractmethod
     def _drop_ignored_streams(self, last_stream_id: int, events: list[Event]) -> None:
-        """Handles the last stream id of a GOAWAY."""
+        """Ends the streams that we opened after `last_stream_id`, which the peer's GOAWAY says it won't process."""
 
     def _receive_window_update(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]

@@ -1,10 +1,10 @@
 """HPACK, the header compression of HTTP/2 (RFC 7541).
 
 The package `hpack` also has a decoder, but that takes seven times as long and does not report changes of its dynamic
-table. Its Huffman decoder is used here, and the tests compare both decoders. This module's encoder uses no dynamic
-table, so its blocks are valid on every connection and can be shared. Nor does it use the Huffman code, which would save
-some dozen bytes of a block, but would cost both ends of each new connection more time than all other work on its
-headers.
+table. This module uses only that package's static table and Huffman decoder, and the tests compare the two HPACK
+decoders. This module's encoder uses no dynamic table, so its blocks are valid on every connection and can be shared.
+Nor does it use the Huffman code, which would save some dozen bytes of a block, but would cost both ends of each new
+connection more time than all other work on its headers.
 """
 
 from __future__ import annotations

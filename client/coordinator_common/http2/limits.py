@@ -115,7 +115,7 @@ A flood is counted once, because it ends its connection. A counter with a plural
 
 
 class Counters:
-    """Totals since the start of the server, over all its connections."""
+    """Counts the events in `KINDS`, summed over all connections that share this object."""
 
     __slots__ = ("totals",)
 
@@ -173,7 +173,7 @@ class LeakyBucket:
 
 
 class FloodLimits:
-    """All buckets of one connection."""
+    """The rate limiters of one connection, one for each kind of flood."""
 
     __slots__ = (
         "empty_frames",

@@ -37,7 +37,7 @@ class ServerConnection(Connection):
         super().__init__(limits, counters)
         self.preface_received = False
         self._last_stream_id = 0
-        # The last stream that is served, once that is decided.
+        # The id of the last stream that we serve, or None while we still accept new streams.
         self._final_stream_id: int | None = None
         # Ranges of stream ids that the client skipped.
         self._gaps: tuple[tuple[int, int], ...] = ()

@@ -144,8 +144,8 @@ def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/")
     """Returns whether a key takes effect with its author's rights, so that a copy by another user could do more.
 
     Such keys are webhooks, the records of machines, and instances that have alias checks or were registered through
-    Eureka, which can give them further names. An instance that can't be decoded here counts too, because another
-    decoder may find more in it.
+    Eureka, which can list an instance under further names. An instance that can't be decoded here counts too, because
+    another decoder may find more in it.
 
     `curator` is the prefix of the znodes that become instances if their authors may register them.
     """

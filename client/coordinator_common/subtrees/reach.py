@@ -8,7 +8,10 @@ from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import copy_of
 
 EVERYTHING = (b"", b"/")
-"""The prefixes that `$NAME` and `$NAME/` expand to if the shell variable is unset."""
+"""The prefixes that cover practically all keys.
+
+Users may give them by accident, because `$NAME` and `$NAME/` expand to them if the shell variable is unset.
+"""
 
 
 @dataclass
@@ -22,7 +25,7 @@ class Coverage:
     common: bytes | None = None
     """The longest common prefix of all items, or None if the file has no items."""
     copies_keys: bool = False
-    """Whether any key is of a kind that is copied."""
+    """Whether the file has at least one key that an import does not leave out (see `kinds.copy_of`)."""
 
     def note(self, item: Item) -> None:
         """Takes the next item of the file into account."""
@@ -32,7 +35,9 @@ class Coverage:
     def reach(
         self, prefix: bytes, selected: bytes | None = None, *, renamed: bool = False
     ) -> bytes | None:
-        """Returns the part of `prefix` in which keys that the file lacks may be deleted, or None if there is none.
+        """Returns the part of `prefix` in which keys that the file lacks may be deleted.
+
+        Returns None if no key may be deleted.
 
         `selected` is the common prefix of the items under `prefix`, for a file that may have other items, too.
         `renamed` says that the keys are imported under another prefix, whose neighbouring keys the file knows nothing

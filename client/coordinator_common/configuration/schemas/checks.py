@@ -127,7 +127,7 @@ def _find(document: Any, path: Sequence[str | int]) -> Any:
 
 
 def _read_text(document: Any, path: Sequence[str | int]) -> None:
-    """Replaces a text in a document by the value that it stands for."""
+    """Converts the string at `path` in place to a number, boolean or null, if YAML would read it as such."""
     if path and isinstance(text := _find(document, path), str):
         parent = _find(document, path[:-1])
         parent[str(path[-1]) if isinstance(parent, dict) else path[-1]] = scalar(text)
