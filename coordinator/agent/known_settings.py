@@ -43,12 +43,12 @@ GROUPS = (
           "(`provider=`) is not supported"),
     Group(HONOURED, "acl.tokens.default acl.tokens.agent acl.tokens.dns acl.tokens.config_file_service_registration "
           "acl.tokens.agent_recovery acl.tokens.agent_master acl.enable_token_persistence acl_token acl_agent_token "
-          "acl_agent_master_token", f"see {_RIGHTS}"),
+          "acl_agent_master_token", f"for the permissions that these tokens need, see {_RIGHTS}"),
     Group(HONOURED, "acl.enabled acl.default_policy acl_default_policy",
           "the cluster decides whether tokens are needed. If the default policy is `deny` but the cluster has "
           "authentication off, the agent refuses all requests"),
     Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
-          f"see {_OUTAGE}; the policy `allow` is an error"),
+          f"the down policy `allow` is an error. For how tokens are checked during an outage, see {_OUTAGE}"),
     Group(HONOURED, _tls("ca_file cert_file key_file"),
           "the TLS environment variables of `coordctl` take precedence. Changed certificates are read without a "
           "reload"),
@@ -70,7 +70,8 @@ GROUPS = (
           "`dns_config` need a restart"),
     Group(HONOURED, "http_config.block_endpoints http_config.allow_write_http_from http_config.response_headers",
           "web pages can't use the API, even if `response_headers` contains CORS headers"),
-    Group(HONOURED, "http_config.use_cache discovery_max_stale", f"see {_OUTAGE}"),
+    Group(HONOURED, "http_config.use_cache discovery_max_stale",
+          f"these settings control when the agent answers from its cache; see {_OUTAGE}"),
     Group(HONOURED, "enable_local_script_checks enable_script_checks",
           "both settings allow script checks only in configuration files, never through the API"),
     Group(HONOURED, "leave_on_terminate skip_leave_on_interrupt",
@@ -84,15 +85,17 @@ GROUPS = (
     Group(REFUSED, "ports.https", "the agent serves only HTTP, to the programs on its host"),
     Group(REFUSED, "auto_encrypt.tls auto_config.enabled",
           "give the agent a certificate from `coordinator certs` instead"),
-    Group(REFUSED, _tls("ca_path"), "put the authorities into one file, and name it in `ca_file`"),
+    Group(REFUSED, _tls("ca_path"), "put the CA certificates into one file, and name it in `ca_file`"),
     Group(REFUSED, "enable_agent_tls_for_checks",
-          "checks show no certificate, and trust the authorities in `SSL_CERT_FILE`"),
-    Group(REFUSED, "acl.enable_key_list_policy acl_enable_key_list_policy", "whoever may read a key may list it"),
-    Group(REFUSED, "disable_remote_exec", "there is no `consul exec`, so it must be `true`", (True,)),
+          "health checks present no client certificate, and trust the CAs in `SSL_CERT_FILE`"),
+    Group(REFUSED, "acl.enable_key_list_policy acl_enable_key_list_policy",
+          "there is no separate permission for listing: a token that may read a key may also list it"),
+    Group(REFUSED, "disable_remote_exec", "`consul exec` is not supported, so this setting must be `true`", (True,)),
     Group(REFUSED, "limits.kv_max_value_size limits.txn_max_req_len",
-          "a request may have 512 KiB, so it must be 524288", (0, 512 * 1024)),
-    Group(REFUSED, "dns_config.enable_additional_node_meta_txt", "only answers of the type TXT have a node's metadata"),
-    Group(REFUSED, "audit.enabled", "the nodes write the audit log"),
+          "the size limit of a request is fixed at 512 KiB, so the value must be 524288", (0, 512 * 1024)),
+    Group(REFUSED, "dns_config.enable_additional_node_meta_txt",
+          "a host's metadata appears only in DNS answers of type TXT, not in additional records"),
+    Group(REFUSED, "audit.enabled", "the audit log is written by the cluster's nodes, not by the agent"),
     Group(REFUSED, "partition segment segments dns_config.prefer_namespace",
           "there are no partitions, segments or namespaces"),
 
@@ -130,7 +133,7 @@ GROUPS = (
     Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the agent has no web UI; the nodes serve the dashboard"),
     Group(HARMLESS, "disable_host_node_id", "without `node_id`, the host's id is random, and kept in `data_dir`"),
     Group(HARMLESS, "disable_http_unprintable_char_filter disable_kv_key_validation",
-          "a key that can't be stored gets an error"),
+          "regardless of these settings, a request fails if its key can't be stored"),
     Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "
           "snapshot_agent", "these settings are for HashiCorp's services and other programs"),
 )

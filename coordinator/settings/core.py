@@ -101,8 +101,9 @@ class Limits(Section):
     )
     pipeline_size_bytes_max: int = limit(
         16 * MIB,
-        "Maximum total size of the requests in progress on one pipeline and, separately, of its unsent replies. At "
-        "the limit, the node stops reading calls from that pipeline.",
+        "Maximum total size of the requests in progress on one pipeline (a gRPC stream that carries many calls). The "
+        "same limit applies separately to the pipeline's unsent replies. At the limit, the node stops reading calls "
+        "from that pipeline.",
         internal=True,
     )
     sequence_parents_max: int = limit(
@@ -231,9 +232,9 @@ class Limits(Section):
     )
     http_connections_max: int = limit(
         8_000,
-        "Maximum number of HTTP/1 connections (also on the client port) plus concurrent HTTP requests over HTTP/2. "
-        "Further clients get status 503. Requests that wait for changes or hold a registration open may use 80% of "
-        "this limit.",
+        "Maximum number of HTTP clients that a node serves at once. Each HTTP/1 connection counts, including "
+        "connections to the client port, and so does each HTTP request in progress over HTTP/2. Further clients get "
+        "status 503. Requests that wait for changes or keep a service instance registered may use 80% of this limit.",
         descriptors=True,
     )
     import_keys_max: int = limit(
@@ -306,7 +307,9 @@ class Timing(Section):
         "How soon a member whose election timeout has passed checks again whether it may stand for election.",
         internal=True,
     )
-    request_timeout_ms_default: int = timing(10_000, "Timeout of requests without a deadline.")
+    request_timeout_ms_default: int = timing(
+        10_000, "Timeout of requests for which the client has set no deadline."
+    )
     token_ttl_ms: int = timing(
         30 * 86_400_000,
         "How long the token of a login is valid. Keep this long if you have etcd clients that don't log in again "
@@ -398,8 +401,8 @@ class Timing(Section):
     )
     http_request_ms: int = timing(
         10_000,
-        "How long an HTTP client may take to send its first request, and the body of each request that is not a "
-        "stream.",
+        "How long an HTTP client may take to send its first request. The same timeout applies to sending the body of "
+        "each request, unless the request is a stream.",
         internal=True,
     )
     checks_session_ttl_ms: int = timing(
@@ -503,9 +506,9 @@ class Settings(Section):
         JOIN_ADDRESSES_MAX,
     )
     rejoin: bool = switch(
-        "Take the place of a member after `coordctl member replace`. If `data_dir` is empty, the node joins the "
-        "other members, and becomes a voter once it has caught up. Unless `join` is set, it contacts the other hosts "
-        "in `cluster`, at the port of its own `client_address`."
+        "Let this node take the place of a member that was replaced with `coordctl member replace`. If `data_dir` is "
+        "empty, the node joins the other members, and becomes a voter once it has caught up. Unless `join` is set, "
+        "it contacts the other hosts in `cluster`, at the port of its own `client_address`."
     )
     join_secret: str = text(
         "",
@@ -555,9 +558,9 @@ class Settings(Section):
         "off."
     )
     auth_from_start: bool = switch(
-        "Turn authentication on at startup, serve no client before that, and refuse to turn it off. A new cluster "
-        "gets the user `root`, who logs in with a client certificate for that name, so this setting requires "
-        "`tls_client_ca_file`, and `grpc_host` must be `front`."
+        "Turn authentication on at startup, serve no client until it is on, and refuse requests to turn it off. A "
+        "new cluster gets the user `root`, who logs in with a client certificate for that name, so this setting "
+        "requires `tls_client_ca_file`, and `grpc_host` must be `front`."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
@@ -567,9 +570,9 @@ class Settings(Section):
     )
     grpc_host: str = choice(
         ("front", "grpcio"),
-        "Which gRPC server to run (not a host name): `front`, Coordinator's own HTTP/2 server, which uses a fraction "
-        "of the CPU time, or `grpcio`, the server of Google's library. Only `front` also answers HTTP on the client "
-        "port, and identifies users by their client certificates.",
+        "Which gRPC server implementation to run (not a host name). `grpcio` is the server of Google's library. "
+        "`front` is Coordinator's own HTTP/2 server, which needs a fraction of the CPU time of `grpcio`. Only "
+        "`front` also answers HTTP on the client port, and identifies users by their client certificates.",
     )
     http_address: str = address(
         "An additional address for HTTP, besides the client port. It serves the HTTP API, etcd's JSON gateway, "
@@ -589,7 +592,7 @@ class Settings(Section):
         "Minimum severity of the messages that are logged.",
         {"warn": "warning"},
     )
-    log_format: str = choice(("text", "json"), "The format of the log.")
+    log_format: str = choice(("text", "json"), "Format of the node's log: `text` or `json`.")
     limits: Limits = field(default_factory=Limits, metadata={Section: True})
     timing: Timing = field(default_factory=Timing, metadata={Section: True})
     further: tuple[Section, ...] = field(default=(), metadata={Section: True})

@@ -11,8 +11,8 @@ INTRODUCTIONS = {
     HONOURED: "These settings work as in Consul, except as remarked.",
     REFUSED: "The agent does not start with these settings, unless they are off or empty, or have the value in the "
     "remark.",
-    HARMLESS: "These settings change neither answers nor security. They have no effect, and are listed once in the "
-    "log.",
+    HARMLESS: "These settings change neither replies nor security, so the agent ignores them. It lists them once in "
+    "its log.",
 }
 
 

@@ -84,8 +84,8 @@ class DnsSettings(Section):
     dns_large_answers_per_s_max: int = limit(
         100,
         "The maximum number of UDP answers larger than 512 bytes that the DNS server sends to one client network "
-        "(/24 or /56) per second. Above this rate, clients are asked to use TCP. An answer counts once for each 4 "
-        "KiB.",
+        "(/24 or /56) per second. Above this rate, clients are asked to use TCP. Each 4 KiB of an answer counts as "
+        "one answer.",
     )
     dns_tcp_connections_max: int = limit(
         256,

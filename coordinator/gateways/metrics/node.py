@@ -218,7 +218,8 @@ class NodeCollector(Collector):
         for name, text, label, counts in (
             (
                 "sessions_expired",
-                "Sessions that this member ended as leader, by `cause`: `silent` or `connection_lost`.",
+                "Sessions that this member ended as leader, by `cause`: `silent` (no keep-alive arrived within the "
+                "TTL) or `connection_lost` (the client disconnected and did not return in time).",
                 "cause",
                 measures.sessions_expired,
             ),
@@ -269,7 +270,7 @@ class NodeCollector(Collector):
     def _peers(self) -> Metric:
         peers = GaugeMetricFamily(
             PREFIX + "peer_connected",
-            "Whether there is a connection to the member in the label `peer`.",
+            "Whether this member is connected to the member that the label `peer` names.",
             labels=["peer"],
         )
         for member in self._node.members():
