@@ -40,6 +40,11 @@ def _ids_in_names(disk: Disk, prefix: str) -> set[int]:
     return {int(id) for id in ids if id.isdecimal()}
 
 
+def removed_partners_in(disk: Disk) -> set[int]:
+    """Returns `Recovery.removed_partners` of a data folder, even if its journal is damaged."""
+    return _ids_in_names(disk, _REMOVED_PREFIX)
+
+
 class Recovery:
     """The log of a member, as found on disk. Damaged or torn data is left unchanged until `repair` is called."""
 
@@ -75,7 +80,7 @@ class Recovery:
         self.journal.log_checksums.load(disk, folder_id)
         self.unmet_voters = _ids_in_names(disk, _VOTER_PREFIX)
         """The members that became voters in this member's log before it was ever connected to them."""
-        self.removed_partners = _ids_in_names(disk, _REMOVED_PREFIX)
+        self.removed_partners = removed_partners_in(disk)
         """The members whose removal made this member the only voter in its log."""
         self.lost = self._lost_file.read()
         """Where the journal ended before its newest frames were lost.

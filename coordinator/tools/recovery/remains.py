@@ -20,7 +20,7 @@ from coordinator.consensus.journal import Entry
 from coordinator.consensus.journal_end import END, LOST, EndFile
 from coordinator.consensus.log_checksums import Fingerprint, LogChecksums, fingerprint
 from coordinator.consensus.member_set import MemberSet, read_members
-from coordinator.consensus.recovery import check_not_forked
+from coordinator.consensus.recovery import check_not_forked, removed_partners_in
 from coordinator.consensus.segments import PREFIX, SegmentReader
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore, index_in_name
 from coordinator.errors import DamageError, FatalError, NewerFormat
@@ -238,6 +238,10 @@ class Remains:
         if sole_voter and recovery.lacks_entries:
             return "damaged"
         return "intact" if recovery.lost is None or sole_voter else "cut short"
+
+    def may_have_led_alone(self, voters: frozenset[int]) -> bool:
+        """Returns whether this folder may have lost the removal of one of `voters`, which made it the only voter."""
+        return bool(removed_partners_in(self._disk) & voters) and self.condition != "intact"
 
     def admits(self, candidate: int, position: tuple[int, int]) -> bool:
         """Returns whether this folder's member may vote for a candidate whose log ends at `position`.

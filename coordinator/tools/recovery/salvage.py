@@ -102,6 +102,11 @@ def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
         found.losses.append(_gap(found, end, 0))
     elif term > found.term > 0:
         found.losses.append(f"the writes after term {found.term}, up to log entry {index}")
+    for folder in history.folders:
+        if history.member_set and folder.may_have_led_alone(history.member_set.voters):
+            found.losses.append(
+                f"any writes that the member in {folder.path} committed alone, after it had removed the other voter"
+            )
     found.unseen = history.unseen()
     return found
 

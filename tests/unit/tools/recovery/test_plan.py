@@ -55,6 +55,14 @@ def test_a_shortened_journal_counts_if_its_member_would_vote(tmp_path, monkeypat
     assert step in compare([short, whole])[1].steps[0]
 
 
+def test_a_lost_removal_of_the_other_voter_is_reported_as_a_loss(tmp_path):
+    alone, partner = (member(tmp_path / name, [1, 1], peers=PEERS[:2]) for name in ("n1", "n2"))
+    (alone / f"journal.removed-{PEERS[1].id}").touch()
+    assert "committed alone" not in run("inspect", alone, partner).output
+    spoil(alone, b"/1/3")
+    assert "committed alone" in run("inspect", alone, partner).output
+
+
 def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
     old, new = member(tmp_path / "n1", [1]), member(tmp_path / "n2", [1, 1, 1])
     spoil(new, b"/1/4")
