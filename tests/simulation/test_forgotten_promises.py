@@ -7,9 +7,17 @@ from collections.abc import Callable
 
 import pytest
 
-from coordinator.consensus.codec import Append, Message, RequestVote, TimeoutNow
+from coordinator.consensus.codec import (
+    Append,
+    Message,
+    Payload,
+    ReadRequest,
+    RequestVote,
+    TimeoutNow,
+)
 from coordinator.consensus.interface import Promote, Remove, Role
 from coordinator.consensus.journal_end import END
+from coordinator.consensus.notices import Greeting, LogCheck, read_notice
 from coordinator.errors import RequestError
 from tests.simulation.hosts import Host
 from tests.simulation.test_deposed_leaders import add_learner
@@ -131,6 +139,40 @@ def test_an_acknowledgement_from_before_the_loss_commits_nothing_afterwards() ->
         assert await read(rival, b"/paid/0") is acknowledged, "an acknowledged write is lost"
 
     run(1, 5, work, append_size_bytes=1)
+
+
+def test_a_follower_reports_its_loss_before_it_reads_on_each_connection() -> None:
+    async def work(world: World) -> None:
+        hosts, send = world.hosts, world.network.send
+        leader = await world.start()
+        loser = hosts.all[world.followers(leader)[0]]
+        await write(leader, b"early", 3)
+        await asyncio.sleep(0.3)
+        sent: list[list[type]] = [[]]
+
+        def recording(end, receiver: int, message: Message) -> bool:
+            """Records the loser's messages by connection, and drops its reads so that it has to repeat them."""
+            if end is loser.end and receiver == leader.peer.id and receiver in end.open:
+                notice = read_notice(message) if isinstance(message, Payload) else None
+                if isinstance(notice, Greeting):
+                    sent.append([])
+                sent[-1].append(type(notice or message))
+                if isinstance(message, ReadRequest):
+                    return True
+            return send(end, receiver, message)
+
+        def reading() -> list[list[type]]:
+            return [kinds for kinds in sent if ReadRequest in kinds]
+
+        lose_tail(world, loser, loser.disk.read(END))
+        world.network.send = recording
+        await world.until(lambda: len(reading()) == 1)
+        world.network.reset(leader.peer.id, loser.peer.id)
+        await world.until(lambda: len(reading()) == 2)
+        for kinds in reading():
+            assert LogCheck in kinds[: kinds.index(ReadRequest)]
+
+    run(1, 5, work)
 
 
 def test_a_member_remembers_a_third_voter_to_which_it_never_connected() -> None:

@@ -229,9 +229,7 @@ class Dispatcher:
             raise FatalError(f"member {member} and this one both lead term {term}")
         core.follow_leader(member, term)
         self._elections.note_leader()
-        self._history_check.note_leader(
-            member, abstains=not self._catching_up.may_count_for(member)
-        )
+        self._history_check.note_leader(member)
         return True
 
     def _handle_append(self, member: int, append: Append) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from coordinator.consensus.codec import Send
+from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Incident, IncidentKind, Peer
 from coordinator.consensus.journal import Journal
@@ -53,7 +54,7 @@ class HistoryCheck:
         journal: Journal,
         send: Send,
         members: Callable[[], tuple[Peer, ...]],
-        catching_up: Callable[[], bool],
+        catching_up: CatchingUp,
     ) -> None:
         self._core = core
         self._journal = journal
@@ -98,6 +99,9 @@ class HistoryCheck:
             self._acknowledged[member] = max(self._acknowledged.get(member, 0), known)
         if connected:
             self._send(member, encode_notice(Greeting(self._process, confirms_votes=True)))
+            if member == core.leader:
+                # Open reads are sent again at once, and must not overtake the check.
+                self.note_leader(member)
 
     def receive(self, member: int, notice: Notice) -> None:
         """Handles a notice. Raises HistoryForked."""
@@ -113,9 +117,10 @@ class HistoryCheck:
 
     # The follower.
 
-    def note_leader(self, leader: int, *, abstains: bool) -> None:
-        """Called for each message of the leader, before it is handled. `LogCheck` explains `abstains`."""
+    def note_leader(self, leader: int) -> None:
+        """Sends a `LogCheck` if one is due. Call this before each message of the leader is handled."""
         core, journal = self._core, self._journal
+        abstains = not self._catching_up.may_count_for(leader)
         if self._checked == (leader, core.term, abstains):
             return
         last = core.commit_index
@@ -123,7 +128,7 @@ class HistoryCheck:
             *self._fingerprint(last),
             *journal.log_checksums.up_to(last)[-LOG_CHECKSUMS_SENT:],
         )
-        check = LogCheck(core.term, core.last_index, committed, self._catching_up(), abstains)
+        check = LogCheck(core.term, core.last_index, committed, self._catching_up.active, abstains)
         if self._send(leader, encode_notice(check)):
             self._checked = (leader, core.term, abstains)
 

@@ -182,7 +182,7 @@ class Replica:
             core.this, self.storage, self.durability, self.reads, self._note_caught_up
         )
         self.history_check = HistoryCheck(
-            core, journal, send, lambda: self.members, lambda: self.catching_up.active
+            core, journal, send, lambda: self.members, self.catching_up
         )
         self.folder_check = FolderCheck(
             self.storage.folder_ids,
