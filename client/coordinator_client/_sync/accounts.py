@@ -60,7 +60,9 @@ class Accounts(io.LoopBound):
     # --- users ----------------------------------------------------------------------------------
 
     def add_user(self, name: str, password: str | None = None) -> None:
-        """Adds a user. A user without a password needs a client certificate whose common name is the user's name.
+        """Adds a user. A user without a password needs an API token or a client certificate.
+
+        The certificate's common name must be the user's name.
 
         Raises AlreadyExists.
         """
@@ -130,8 +132,8 @@ class Accounts(io.LoopBound):
     ) -> model.ApiToken:
         """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
 
-        `secret`: the secret to give the token, for programs that already send this secret. By default, a random secret
-        is generated.
+        `secret` is the secret to give the token, for programs that already send this secret. By default, a random
+        secret is generated.
         """
         request = auth_pb2.CreateTokenRequest(
             user=validation.text(user, "user"),
@@ -187,7 +189,7 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> None:
-        """Lets a role access keys. `access`: `read`, `write` or `read-write`.
+        """Lets a role access keys. `access` is `read`, `write` or `read-write`.
 
         The permission replaces an earlier permission of the role for exactly the same keys.
         """

@@ -95,7 +95,7 @@ class Cache(LiveView[CacheChange]):
     ) -> tuple[KeyValue, ...]:
         """Returns all keys, those that start with `key` (`prefix`), or those in [key, range_end), in ascending order.
 
-        All keys are as of one revision. `limit`: the largest number of keys to return; 0 means no limit. Raises
+        All keys are as of one revision. `limit` is the largest number of keys to return; 0 means no limit. Raises
         InvalidArgument for a range that is not completely in the cache.
         """
         self._warn_unless_opened()

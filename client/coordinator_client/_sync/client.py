@@ -177,9 +177,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> Session:
         """Returns a session: a context manager that opens it, keeps it alive and closes it.
 
-        `ttl_s`: how many seconds the session lives without a keep-alive. `id`: a session id of your choice.
-        `disconnect_grace_s`: how many seconds the session lives after its connection broke. `on_lost`: called once, in
-        the background, if the session ends without `close`.
+        `ttl_s` is how many seconds the session lives without a keep-alive. `id` is a session id of your choice.
+        `disconnect_grace_s` is how many seconds the session lives after its connection broke. `on_lost` is called once,
+        in the background, if the session ends without `close`.
 
         Don't use the same `id` in two clients. If the session ends, and the other client opens a session with that id
         before the next keep-alive, this client does not notice the loss.
@@ -248,9 +248,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because the
         program died. If `disconnect_grace_s` is None, only the TTL applies.
 
-        `drain_s`: how many seconds the instance is `draining` before it is deregistered. `protocols`: the protocol of
-        each entry of `ports` that is not TCP, by the name of the port. `checks`: health checks by name
-        (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
+        `drain_s` is how many seconds the instance is `draining` before it is deregistered. `protocols` gives the
+        protocol of each entry of `ports` that is not TCP, by the name of the port. `checks` holds the health checks by
+        name (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
         `wait_s` lets a program start while no node can be reached, or while a lack of space or a quota keeps the
         cluster from accepting the instance. After `wait_s` seconds, the block is entered anyway, and the instance is
@@ -317,18 +317,19 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
-        `healthy`: show only instances whose status is `passing` or `warning`. If there are none, the view shows the
-        instances that the cluster still lists although their sessions were lost, which it does when too many are lost
-        at once (self-preservation). `tag`, `zone`: show only instances with this tag, or in this zone. `proxies`: if
-        False, show the instances themselves, even if the service publishes proxies in their place. `on_error`: called
-        in the background with the error when the view can't be kept up to date; see the view's `error`.
+        With `healthy`, the view shows only instances whose status is `passing` or `warning`. If there are none, the
+        view shows the instances that the cluster still lists although their sessions were lost, which it does when too
+        many are lost at once (self-preservation). `tag` and `zone` limit the view to instances with that tag or in that
+        zone. If `proxies` is False, the view shows the instances themselves, even if the service publishes proxies in
+        their place. `on_error` is called in the background with the error when the view can't be kept up to date; see
+        the view's `error`.
 
-        `keep_in`: a file in which the view stores the instances. When a program later opens a view with this file and
+        `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
-        `allow_stale`: the view may also open with the last instances known to a node that is cut off from the majority.
-        Before it opens with those instances, the view spends `keep_wait_s` more seconds looking for an up-to-date node.
-        The view is `stale` until it finds such a node.
+        With `allow_stale`, the view may also open with the last instances known to a node that is cut off from the
+        majority. Before it opens with those instances, the view spends `keep_wait_s` more seconds looking for an
+        up-to-date node. The view is `stale` until it finds such a node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -457,11 +458,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         A user who may only read some flags gets only those flags.
 
-        `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
-        True when no node sends changes any more, and with False when a node sends them again. `on_error`: called with
+        `on_change` is called in the background with the names of the flags that have changed. `on_stale` is called with
+        True when no node sends changes any more, and with False when a node sends them again. `on_error` is called with
         the error when the flags can't be kept up to date; see `Flags.error`.
 
-        `keep_in`: a file in which the flags are stored, so that the program can start without a node next time.
+        `keep_in` is a file in which the flags are stored, so that the program can start without a node next time.
         `keep_in` and `keep_wait_s` work as for `discover`.
         """
         with lazy.importing():
@@ -497,7 +498,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         defaults the programs have. Switching off also removes the scheduled steps of a rollout. When the flag is
         switched on, its rule and rollout apply again. If it has neither, everybody gets the on variant.
 
-        `variant`: the variant that everybody gets while the flag is off. The default is the variant named `off`, or
+        `variant` is the variant that everybody gets while the flag is off. The default is the variant named `off`, or
         else the variant whose value is False.
 
         Pass the `revision` of the result to `Flags.wait_for_revision` to wait until a program sees the switch.
@@ -530,7 +531,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Subscription:
         """Returns a subscription: a context manager, and an iterator over the messages of these channels.
 
-        `patterns`: also subscribe to all channels that match one of these patterns, such as `news.*`.
+        With `patterns`, the subscription also covers all channels that match one of these patterns, such as `news.*`.
         """
         names = channel_messages.names(channels, "channels")
         matching = channel_messages.names(patterns, "patterns")
@@ -552,9 +553,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Topic:
         """Returns a topic, whose messages are stored, so that readers can continue where they left off.
 
-        `keep`: delete old messages when there are more than this many. `keep_s`: delete messages that are older than
-        this many seconds. Both limits are approximate, and take effect when messages are published through the returned
-        object.
+        Old messages are deleted when there are more than `keep` messages, or when they are older than `keep_s` seconds.
+        Both limits are approximate, and take effect when messages are published through the returned object.
         """
         return api.Topic(
             self, self._connection, name, keep, keep_s, sessions_for=self._topic_sessions
@@ -585,7 +585,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.DoubleBarrier:
         """Returns one participant's handle for a barrier that `count` programs enter together and leave together.
 
-        `ttl_s`: how many seconds a participant still counts after its program has died.
+        `ttl_s` is how many seconds a participant is still counted as present after its program has died.
         """
         calls.ttl_ms(ttl_s, "ttl_s")
         metadata = {"purpose": f"/double-barriers/{validation.name(name, 'barrier')}"}
@@ -614,7 +614,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Cache:
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
-        `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
+        `on_change` is called in the background with every change after the cache was first filled. `on_error` is called
         with the error when the cache can't be kept up to date; see `Cache.error`.
         """
         callbacks.check(on_change=on_change, on_error=on_error)
@@ -647,23 +647,23 @@ def connect(
     that $COORDINATOR_CONTEXT names; the endpoints in $COORDINATOR_ENDPOINTS; the current context of `coordctl`;
     127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
 
-    The client only connects when it needs a connection. `timeout_s`: how long a call may take, including retries.
-    `shuffle`: start with a random endpoint, so that clients are spread over the nodes, and prefer learners. With False,
-    the client starts with the first endpoint, and keeps to the given order.
+    The client only connects when it needs a connection. `timeout_s` is how long a call may take, including retries.
+    With `shuffle`, the client starts with a random endpoint, so that clients are spread over the nodes, and prefers
+    learners (non-voting members). Without it, the client starts with the first endpoint, and keeps to the given order.
 
-    `numbered_writes`: give each write a sequence number within a session, so that a write can be sent again when its
+    `numbered_writes` gives each write a sequence number within a session, so that a write can be sent again when its
     answer is lost, and is still applied only once. With False, a write whose answer is lost raises OutcomeUnknown.
-    `request_window`: how many writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`:
-    the TTL of the session that numbers the writes, in seconds.
+    `request_window` is how many writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`
+    is the TTL of the session that numbers the writes, in seconds.
 
-    `tls`: how connections are encrypted, for nodes that require TLS. None means no encryption.
+    `tls` says how connections are encrypted, for nodes that require TLS. None means no encryption.
 
-    `user`, `password`: the credentials for a cluster with authentication. The defaults are $COORDINATOR_USER and
+    `user` and `password` are the credentials for a cluster with authentication. The defaults are $COORDINATOR_USER and
     $COORDINATOR_PASSWORD, or the login that `coordctl login` has stored. The client logs in when a call first requires
     a login.
 
-    `transport`: "http2" is the client's own implementation, which takes less CPU time, and "grpcio" is Google's
-    library. The default is $COORDINATOR_TRANSPORT, or else "http2".
+    `transport` selects the gRPC implementation: "http2" is the client's own implementation, which takes less CPU time,
+    and "grpcio" is Google's library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
     Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file of `tls` can't be used, or a
     user has no password.

@@ -86,24 +86,24 @@ class Configuration(KeySpace):
     ) -> api.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
-        `profile`: the name of a set of additional settings, such as `production`. Several profiles can be given as a
-        list or separated by commas; later profiles override earlier ones. `into`: the type of the settings, which is a
-        dataclass, msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background with
-        the new settings. `on_error`: called with the error if changed settings are invalid, for example
-        because they do not fit the type `into` (InvalidConfig), or if the client can't watch for changes, for example
-        after the user has lost a permission. In both cases the program keeps its settings.
+        `profile` is the name of a set of additional settings, such as `production`. Several profiles can be given as a
+        list or separated by commas; later profiles override earlier ones. `into` is the type of the settings, which is
+        a dataclass, msgspec Struct or pydantic model; by default a dictionary. `on_change` is called in the background
+        with the new settings. `on_error` is called with the error if changed settings are invalid, for example because
+        they do not fit the type `into` (InvalidConfig), or if the client can't watch for changes, for example after the
+        user has lost a permission. In both cases the program keeps its settings.
 
-        `keep_in`: a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds at
-        the next start, the program starts with the stored settings.
+        `keep_in` is a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds
+        at the next start, the program starts with the stored settings.
 
-        `instance`: the name of this program; by default its host name. `instance_labels`: labels that describe this
-        program. During a gradual rollout of a change, the name and the labels decide whether this program gets the
+        `instance` is the name of this program; by default its host name. `instance_labels` are labels that describe
+        this program. During a gradual rollout of a change, the name and the labels decide whether this program gets the
         change early.
 
-        `strict`: refuse settings with a placeholder that has no value, such as `${DB_PASSWORD}`. Without `strict`, the
-        placeholder stays in the text, and is reported in the log and by `coordctl config faults`.
+        With `strict`, the client refuses settings with a placeholder that has no value, such as `${DB_PASSWORD}`.
+        Without `strict`, the placeholder stays in the text, and is reported in the log and by `coordctl config faults`.
 
-        `report_version`: let the dashboard show which version of the configuration this program uses. That costs a
+        `report_version` lets the dashboard show which version of the configuration this program uses. That costs a
         session, and one write after each change.
         """
         with lazy.importing():

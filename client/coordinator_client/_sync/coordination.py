@@ -51,11 +51,12 @@ class Coordination(KeySpace):
     ) -> api.Lock:
         """Returns a fair (first come, first served) exclusive lock: a context manager with `acquire` and `release`.
 
-        `ttl_s`: how many seconds the holder keeps the lock without a keep-alive. `disconnect_grace_s`: how many seconds
-        the holder keeps the lock after its connection broke. `reentrant`: the task or thread that holds the lock may
-        acquire it again. `owner`: a human-readable description of the holder; by default its host and process.
-        `on_lost`: called once, in the background, when the lock is lost; its argument is the lock. `timeout_s`: how
-        long entering the block waits before it raises LockTaken; it is also the default timeout of `acquire`.
+        `ttl_s` is how many seconds the holder keeps the lock without a keep-alive. `disconnect_grace_s` is how many
+        seconds the holder keeps the lock after its connection broke. With `reentrant`, the task or thread that holds
+        the lock may acquire it again. `owner` is a human-readable description of the holder; by default its host and
+        process. `on_lost` is called once, in the background, when the lock is lost; its argument is the lock.
+        `timeout_s` is how long entering the block waits before it raises LockTaken; it is also the default timeout of
+        `acquire`.
         """
         queue = self._queue(
             lock_rules.LOCK,

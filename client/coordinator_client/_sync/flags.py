@@ -110,9 +110,9 @@ class Flags(LiveView[str]):
     ) -> ValueT:
         """Returns the value of a flag for a user.
 
-        `default`: the value to return if the flag does not exist, is disabled, or has a different type than `default`.
-        `user`: identifies the user, so that a rollout always gives that user the same value; a number or UUID counts as
-        the same user as its text form. `attributes`: the attributes that the rules of the flag test.
+        `default` is the value to return if the flag does not exist, is disabled, or has a different type than
+        `default`. `user` identifies the user, so that a rollout always gives that user the same value; a number or UUID
+        counts as the same user as its text form. `attributes` are the attributes that the rules of the flag test.
 
         A `user` that can't be an id, such as a dictionary or a context of OpenFeature, counts as a user without an id.
         A warning is then logged, once for each flag.
@@ -209,8 +209,8 @@ class Flags(LiveView[str]):
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until evaluations reflect all changes up to `revision`, and then returns True.
 
-        Pass the revision that a write returned, such as `Client.switch_flag` or `Client.put_flag`. The time limit and
-        the errors are those of `Cache.wait_for_revision`.
+        Pass the revision that a write returned, such as `Client.switch_flag` or `Client.put_flag`. The timeout and the
+        errors are the same as for `Cache.wait_for_revision`.
         """
         return self._progress.wait(revision, timeout_s, self.check_open)
 

@@ -56,8 +56,9 @@ class KeySpace(io.LoopBound):
     ) -> model.KeyValue | None:
         """Returns a key, or None if it does not exist.
 
-        `revision`: return the key as it was at that revision. `local`: read the node's own state, which may be
-        outdated. `min_revision`: the node waits until it has applied that revision. Raises Compacted or FutureRevision.
+        With `revision`, the call returns the key as it was at that revision. With `local`, it reads the node's own
+        state, which may be outdated. With `min_revision`, the node waits until it has applied that revision. Raises
+        Compacted or FutureRevision.
         """
         # This does not call `range`, whose code for paging and retries would cost as much time as the rest of the call.
         request = kv_pb2.RangeRequest(
@@ -213,8 +214,8 @@ class KeySpace(io.LoopBound):
         versions of all keys that begin with `key`, which must lie below /config/ or /flags/. The changes of one
         revision are never split, so the result may then be longer than `limit`.
 
-        `limit`: the largest number of versions to return; 0 returns all. `before_revision`: return only versions before
-        this revision. Use it to continue after the last version that an earlier call returned.
+        `limit` is the largest number of versions to return; 0 returns all. `before_revision` limits the result to
+        versions before that revision. Use it to continue after the last version that an earlier call returned.
         """
         name, many = selector(key).key, validation.flag(prefix, "prefix")
         request = kv_pb2.HistoryRequest(
@@ -273,9 +274,9 @@ class KeySpace(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key.
 
-        `session`: the key is deleted when that session ends. `sequence`: append a ten-digit number to the key, taken
-        from a counter that belongs to the key's parent path; the result contains the complete key. `prev`: also return
-        the previous key and value. Raises SessionNotFound or LimitExceeded.
+        With `session`, the key is deleted when that session ends. `sequence` appends a ten-digit number to the key,
+        taken from a counter that belongs to the key's parent path; the result contains the complete key. With `prev`,
+        the result also has the previous key and value. Raises SessionNotFound or LimitExceeded.
 
         `ttl_s` is an alternative to `session`: the key is deleted this many seconds after the call began, whether or
         not this program still runs. A later put replaces the TTL, and a put without `ttl_s` removes the TTL. Each key
@@ -407,12 +408,12 @@ class KeySpace(io.LoopBound):
         By default, the watch starts after the current revision. It can also start at `start_revision`, or with a
         `snapshot`: all matching keys as of one revision, followed by all later events. When its node fails, the watch
         continues on another node, exactly where it was. If the history that it needs was compacted, iteration raises
-        Compacted; a `snapshot` watch returns another snapshot instead. `prev`: events contain the previous key and
-        value. `puts`, `deletes`: which events to report. `progress`: also return empty batches from time to time, with
-        the revision that the watch has reached.
+        Compacted; a `snapshot` watch returns another snapshot instead. With `prev`, events contain the previous key and
+        value. `puts` and `deletes` select which events to report. With `progress`, the watch also returns empty batches
+        from time to time, with the revision that the watch has reached.
 
         If the cluster is recreated or restored from a backup, a `snapshot` watch continues with another snapshot, and
-        other watches raise ClusterMismatch. `cluster_id`: the cluster that `start_revision` belongs to, taken from
+        other watches raise ClusterMismatch. `cluster_id` is the cluster that `start_revision` belongs to, taken from
         `Watch.cluster_id` or from a result; by default the cluster that this client uses.
 
         `readable_only` applies to a `snapshot` watch: it leaves out the keys that the user may not read, instead of

@@ -90,8 +90,8 @@ class Reader(io.LoopBound, Iterating[Item]):
     def next(self, timeout_s: float | None = None) -> Item:
         """Returns the next change; waits for it at most `timeout_s` seconds, by default without limit.
 
-        Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the view or the client is closed.
-        While the view has an `error`, this method keeps waiting.
+        Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the object that made it or the client
+        is closed. While that object has an `error`, this method keeps waiting.
         """
         deadline = NEVER if timeout_s is None else Deadline(timeout_s)
         while True:
@@ -176,7 +176,7 @@ class LiveView(Opening, Generic[Item]):
 
     @property
     def error(self) -> errors.CoordinatorError | None:
-        """The error that keeps the view from being updated now; None if there is no such error.
+        """The error that currently prevents background updates; None if there is no such error.
 
         Examples are PermissionDenied, LoginFailed, and Unavailable if no node has answered within the client's timeout.
         Just after the connection to a node broke, the value is still None. The client keeps trying in the background,

@@ -283,7 +283,7 @@ class PriorityQueue(ItemQueue):
     def put(
         self, value: str | bytes, priority: int = 100, *, timeout_s: float | None = None
     ) -> QueueItem:
-        """Adds an item and returns it. `priority`: 0 to 999,999; the lowest comes first.
+        """Adds an item and returns it. `priority` is from 0 to 999,999, and the lowest number comes first.
 
         Raises OutcomeUnknown if the item may have been added, or may still be added.
         """

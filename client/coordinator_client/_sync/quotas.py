@@ -83,7 +83,7 @@ class Quotas(io.LoopBound):
         """Returns the resources that the user occupies, such as keys, sessions and watches.
 
         With the role root, the result has an entry for every user, and the users who occupy the most space come first.
-        `endpoint`: the member to ask; by default the member that the client is using.
+        `endpoint` is the member to ask; by default the member that the client is using.
         """
         request = quota_pb2.UsageRequest()
         if endpoint is None:

@@ -326,7 +326,7 @@ class Registration(Opening):
     def close(self, *, drain_s: float | None = None) -> None:
         """Deregisters the instance. If no node can be reached, the instance is removed after the session's TTL.
 
-        `drain_s`: how many seconds the instance is `draining` before it is deregistered, so that callers start no new
+        `drain_s` is how many seconds the instance is `draining` before it is deregistered, so that callers start no new
         requests to it; by default the `drain_s` of `Client.register`. Raises InvalidArgument if `drain_s` is not a
         number of seconds.
         """

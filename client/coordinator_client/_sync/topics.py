@@ -99,7 +99,7 @@ class Topic(io.LoopBound):
     def read(self, *, after: int | str | None = None) -> TopicReader:
         """Returns a reader: a context manager, and an iterator over messages.
 
-        `after`: a revision, usually the `revision` of the last message that was processed. The reader begins with the
+        `after` is a revision, usually the `revision` of the last message that was processed. The reader begins with the
         first message after that revision that still exists. With 0, it begins with the oldest message. With None, it
         returns only new messages.
 

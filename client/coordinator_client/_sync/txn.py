@@ -55,7 +55,7 @@ class Txn(io.LoopBound):
     def commit(self, *, bulk: bool = False, timeout_s: float | None = None) -> TxnResult:
         """Executes the transaction atomically, in one revision.
 
-        `bulk`: if the transaction only compares, puts and deletes single keys, its size is limited by the cluster's
+        With `bulk`, a transaction that only compares, puts and deletes single keys is limited in size by the cluster's
         setting `import_keys_max` instead of `txn_ops_max`. Raises OutcomeUnknown if the transaction writes and its
         answer was lost. Also raises SessionNotFound, InvalidArgument or LimitExceeded.
         """

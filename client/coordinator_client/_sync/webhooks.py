@@ -36,7 +36,7 @@ class Webhooks(io.LoopBound):
         """Creates a webhook, through which the cluster sends changes to a URL.
 
         The webhook covers one `prefix`, one `key` or one `service`; without any of these, it covers all keys.
-        `start_revision`: the first revision to deliver; by default the next revision. Only the result of this call
+        `start_revision` is the first revision to deliver; by default the next revision. Only the result of this call
         contains the webhook's `secret`.
         """
         request = webhook_pb2.CreateWebhookRequest(
