@@ -598,7 +598,7 @@ def test_every_interface_has_a_row() -> None:
             (ROOT / "client/coordinator_client/_async", re.compile(r"def register\(")),
         )
         for path in folder.rglob("*.py")
-        if path.parent.name != "catalog" and pattern.search(path.read_text())
+        if path.parent.name != "writing" and pattern.search(path.read_text())
     }
     assert found == {row.source for row in ROWS.values()}
 
