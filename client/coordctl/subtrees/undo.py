@@ -41,8 +41,10 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
     Restored keys get their ZooKeeper ACLs, Consul flags and sessions back. Locks, and keys whose session has ended, are
-    not restored. Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is
-    deleted if a key can't be restored. If the command is interrupted, run it again.
+    not restored. A key with a TTL that has not expired gets its full TTL again, if the node still remembers that TTL.
+
+    Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is deleted if a key
+    can't be restored. If the command is interrupted, run it again.
     """
     if 0 in revisions:
         raise click.UsageError("there is no revision 0")
@@ -261,7 +263,9 @@ class _Reversal:
         """Returns whether a key's kind and session allow restoring it. If not, reports the key."""
         if not key.deleted or (row_of(item).returns and not key.session_ended):
             return True
-        why = "its session has ended" if key.session_ended else f"it is {kind_of(item).value}"
+        why = f"it is {kind_of(item).value}"
+        if key.session_ended:
+            why = f"its session has ended; `coordctl get KEY --revision {key.first - 1}` prints its value"
         self._report.counts["of_sessions_left_out"] += 1
         self._report.tell(f"{output.key(key.key)} does not return: {why}")
         return False
@@ -276,7 +280,7 @@ class _Reversal:
         elif key.created and not key.exists:
             self._report.counts["unchanged"] += 1
         elif not key.writable:
-            fail(key.key, "you may not write it, or not in its session")
+            fail(key.key, "you may not write it, or its session or TTL belongs to another user")
         elif key.created and not TABLE[key.kind].removed:
             self._report.fail(key.key, f"it is {key.kind.value}, which stays where it is")
         else:
