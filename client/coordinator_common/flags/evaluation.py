@@ -152,11 +152,9 @@ def fit(value: Any, default: Any) -> tuple[Any, bool]:
     if default is None:
         return value, True
     if isinstance(value, dict | list):
-        return (
-            (value, True)
-            if isinstance(default, Mapping) == isinstance(value, dict)
-            else (default, False)
-        )
+        scalar = isinstance(default, str | int | float)
+        fits = not scalar and isinstance(default, Mapping) == isinstance(value, dict)
+        return (value, True) if fits else (default, False)
     kind = kind_of(default)
     if kind != kind_of(value):
         return default, False

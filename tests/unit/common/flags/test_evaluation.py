@@ -120,6 +120,8 @@ def test_objects_are_copies() -> None:
     [
         (True, False, True), (True, 1, None), (1, False, None), (1, 2, 1), (1.0, 2, 1), (1.5, 2, None),
         (1, 0.5, 1.0), ("x", "y", "x"), ("x", 1, None), (None, 7, 7), (1.5, None, 1.5),
+        ([1], False, None), ([1], 0, None), ([1], "x", None), ([1], {}, None), ({}, [], None), ({}, False, None),
+        ([1], [], [1]), ([1], (), [1]),
     ],
 )  # fmt: skip
 def test_values_fit_the_default(value: Any, default: Any, expected: Any) -> None:
