@@ -175,6 +175,12 @@ def check_bytes(value: bytes) -> None:
         raise Fault(f"it has {over_limit(len(value), SIZE_BYTES_MAX)}")
 
 
+def same(one: Definition, other: Definition) -> bool:
+    """Returns whether two definitions are equal. Unlike `==`, this distinguishes `true` from `1`."""
+    encode = msgspec.json.Encoder(order="deterministic").encode
+    return one == other and encode(one) == encode(other)
+
+
 def write(definition: Definition) -> bytes:
     """Encodes a definition as the value of the flag's key."""
     rollout = definition.rollout

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Generic, Protocol, TypeVar
 
-from coordinator_common.flags.definitions import ROOT, key_fault
+from coordinator_common.flags.definitions import ROOT, key_fault, same
 from coordinator_common.flags.evaluation import (
     FLAG_NOT_FOUND,
     PARSE_ERROR,
@@ -62,7 +62,7 @@ class FlagTable(Generic[RecordT]):
         self.faults.pop(key, None)
         before = self.flags.get(key)
         self.records[key] = record
-        if before is not None and before.definition == flag.definition:
+        if before is not None and same(before.definition, flag.definition):
             return None
         self.flags[key] = flag
         return key

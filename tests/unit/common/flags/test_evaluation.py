@@ -272,3 +272,11 @@ def test_unknown_fields_of_steps_are_found() -> None:
     for place, fields in (("steps", {"percent": 1, "hours": 1}), ("gates", {"metrik": "a"})):
         with pytest.raises(Fault, match=rf"rollout\.{place}\.(hours|metrik) is none"):
             check_fields(ON_OFF | {"rollout": {"variant": "on", place: [fields]}})
+
+
+def test_a_change_from_true_to_1_changes_the_flag() -> None:
+    table = FlagTable[KeyValue]()
+    table.put(kv("a", ON_OFF))
+    assert table.put(kv("a", ON_OFF | {"variants": {"on": 1, "off": 0}})) == "a"
+    assert type(table.evaluate("a", None, {}).value) is int
+    assert table.put(kv("a", ON_OFF | {"variants": {"off": 0, "on": 1}})) is None
