@@ -447,7 +447,8 @@ class FlagApi:
         stored = await self._find(call, query.key)
         flag, user = stored.flag, user_id(body.user)
         await TimeSlicer(call.node.user).pause()
-        with by_clock(call.node.clock.now_s):
+        now_s = call.node.clock.now_s()
+        with by_clock(lambda: now_s):
             found = (
                 failed(PARSE_ERROR, stored.fault)
                 if flag is None
@@ -461,7 +462,8 @@ class FlagApi:
         )
         if flag is not None and found.reason not in (ERROR, OFF):
             await TimeSlicer(call.node.user).pause()
-            explanation.when = condition_met(flag, user, body.attributes)
+            with by_clock(lambda: now_s):
+                explanation.when = condition_met(flag, user, body.attributes)
         return explanation
 
     async def check_flag(self, call: HttpCall, query: FlagPath, body: bytes) -> FlagReview:

@@ -52,3 +52,5 @@ async def test_rules_read_the_time_of_the_cluster(stage: Stage, monkeypatch, now
     await stage.write("a", targeting={"if": [later, "on", "off"]})
     monkeypatch.setattr(stage.bus.nodes[0].clock, "now_s", lambda: now_s)
     assert (await stage.evaluate("a")).json["value"] is value
+    explained = (await stage.ask("POST", "/api/v1/flags/a/explain", {})).json
+    assert (explained["value"], explained.get("when")) == (value, later if value else None)
