@@ -219,7 +219,8 @@ class _Builder:
             raise Fault(f"there is no operator {shown(operator)}")
         least, most, make = _OPERATORS[operator]
         if not least <= len(arguments) <= most:
-            wanted = str(least) if least == most else f"{least} or more"
+            upper = "or more" if most == _MANY and len(arguments) < least else f"to {most}"
+            wanted = str(least) if least == most else f"{least} {upper}"
             raise Fault(f"{operator!r} needs {wanted} values, not {len(arguments)}")
         if operator == "sem_ver":
             if arguments[1] not in list(versions.COMPARISONS):

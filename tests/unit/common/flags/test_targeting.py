@@ -129,6 +129,8 @@ def test_calculations_without_a_result_are_null() -> None:
         ({"equals": [1, 2]}, "no operator 'equals'"),
         ({"reduce": [[1], 1, 1]}, "no operator 'reduce'"),
         ({"==": [1]}, "'==' needs 2 values, not 1"),
+        ({"<": [1, 2, 3, 4]}, "'<' needs 2 to 3 values, not 4"),
+        ({"and": []}, "'and' needs 1 or more values, not 0"),
         ({"==": [1, 2], "!=": [1, 2]}, "2 operators"),
         ({"if": [{}, "on"]}, "0 operators"),
         ({"sem_ver": ["1", "=>", "2"]}, "'=>'"),
