@@ -122,7 +122,8 @@ class Listener:
                 look_up = self._hosts.find
             if look_up is not None:
                 addresses = await look_up(pending.answer.hosts)
-                answer = None if not addresses else self._responder.complete(pending, addresses)
+                if addresses:
+                    answer = self._responder.complete(pending, addresses, stream=stream)
         elif self._forwarder is not None:
             answer = await self._forwarder.ask(pending.query, pending.packet, stream=stream)
         return self._responder.fail(pending.query) if answer is None else answer

@@ -108,11 +108,16 @@ class Responder:
         except InvalidQuery as malformed:
             return malformed.answer
 
-    def complete(self, pending: HostQuery, addresses: Sequence[bytes]) -> bytes:
-        """Returns the answer to a pending query, given the addresses that its host names resolved to."""
+    def complete(self, pending: HostQuery, addresses: Sequence[bytes], *, stream: bool) -> bytes:
+        """Returns the answer to a pending query, given the addresses that its host names resolved to.
+
+        `stream` says whether the answer is meant for TCP instead of UDP.
+        """
         assert self._zone is not None
         answer = self._zone.complete(pending.query, pending.answer, addresses)
-        return write_answer(pending.query, answer, self._info)
+        if stream:
+            return write_answer(pending.query, answer, self._info)
+        return write_answer(pending.query, answer, self._info, self.room(pending.query))
 
     def _answer(
         self, packet: bytes, client: bytes

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import socket
 import threading
+from dataclasses import replace
 
+import dns.flags
 import pytest
 
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
+from coordinator.gateways.dns.zone import Zone
 from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, texts
@@ -60,3 +63,20 @@ async def test_a_slow_name_delays_no_other(slow: threading.Event) -> None:
     assert await HostLookup(5, 0).find(["one.example"]) == []
     slow.set()
     hosts.close()
+
+
+@pytest.mark.parametrize(("count", "limited"), [(1, True), (3, False)])
+async def test_a_shortened_datagram_has_records_and_the_flag_tc(monkeypatch, count, limited):
+    # Consul's zone sets `more` when it has left out records because of an agent's limit.
+    complete = Zone.complete
+    monkeypatch.setattr(Zone, "complete", lambda *given: replace(complete(*given), more=limited))
+    stock = Stock()
+    for host in range(count):
+        addresses = [(socket.AF_INET, f"10.0.{host}.{n}") for n in range(16)]
+        monkeypatch.setitem(KNOWN, f"h{host}.example", addresses)
+        stock.add("db", f"h{host}", f"h{host}.example")
+    listener = Listener(make_responder(stock, looks_up_hosts=True), None, 5, HostLookup(5, 10))
+    async with serving(listener) as port:
+        short, whole = await udp(port, DB, "A", None), await tcp(port, DB, "A")
+    assert short.flags & dns.flags.TC and short.answer
+    assert not whole.flags & dns.flags.TC and len(texts(whole.answer)) == 16 * count
