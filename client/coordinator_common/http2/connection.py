@@ -868,10 +868,9 @@ class Connection(ABC):
     def _open_stream_window(self, stream: Stream, increment: int) -> bool:
         """Enlarges a stream's send window, and sends the content that waited for it. Returns False on overflow."""
         stream.send_window_delta += increment
-        if stream.send_window_delta > self._send_window_delta_max:
-            self._send_window_delta_max = stream.send_window_delta
-            if self._initial_send_window + stream.send_window_delta > WINDOW_MAX:
-                return False
+        if self._initial_send_window + stream.send_window_delta > WINDOW_MAX:
+            return False
+        self._send_window_delta_max = max(self._send_window_delta_max, stream.send_window_delta)
         if stream.queue:
             self._schedule(stream)
             self._send_waiting()

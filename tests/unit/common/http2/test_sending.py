@@ -160,6 +160,13 @@ def test_6_9_2_windows_of_closed_streams_do_not_count() -> None:
     dialogue.ping()
 
 
+def test_6_9_1_every_stream_whose_window_overflows_is_reset() -> None:
+    dialogue = opened(1, 3)
+    for stream_id in (1, 3):
+        dialogue.send(hf.WindowUpdateFrame(stream_id, WINDOW_MAX))
+        dialogue.expect_reset(ErrorCode.FLOW_CONTROL_ERROR, stream_id)
+
+
 def test_streams_take_turns() -> None:
     dialogue = opened(1, 3, 5, window=WINDOW_MAX)
     connection = dialogue.connection
