@@ -43,7 +43,7 @@ def put_keeping_session(
             session = session_of(client, key)
         except PermissionDenied:
             result = client.put(key, value, prev=prev)
-            warn(f"you may not read {output.key(name)}: if it had a session, it has none any more")
+            report_session(name, None)
             return result
         if not session:
             result = client.put(key, value, prev=True)
@@ -60,12 +60,20 @@ def put_keeping_session(
             )
             raise
         if done.succeeded:
-            print_error(f"{output.key(name)} still ends with session {session}")
+            report_session(name, session)
             (written,) = done.responses
             assert isinstance(written, PutResult)
             return written
     print_error("others keep changing the key; try again")
     click.get_current_context().exit(EXIT_FAILED)
+
+
+def report_session(name: bytes, session: int | None) -> None:
+    """Says which session a written key has kept, if any. `session` is None if the user may not read the key."""
+    if session is None:
+        warn(f"you may not read {output.key(name)}: if it had a session, it has none any more")
+    elif session:
+        print_error(f"{output.key(name)} still ends with session {session}")
 
 
 def commit_with_warnings(client: Client, nested: Nested) -> TxnResult:

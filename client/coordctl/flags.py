@@ -6,7 +6,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -14,18 +14,19 @@ import click
 import msgspec
 
 from coordctl import arguments
-from coordctl.edits import put_keeping_session
+from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
 from coordctl.options import options, print_error, shared_options
 from coordinator_client import Client, KeyValue
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._sync.flag_edits import (
+    ATTEMPTS_MAX,
     Edited,
     checked,
     edit_flag,
     find_flag,
-    replacement,
+    replace_flag,
     switch_flag,
 )
 from coordinator_client._sync.flag_schedules import why_stopped
@@ -51,6 +52,7 @@ from coordinator_common.flags.evaluation import Flag
 from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.flagd import not_exported, read_flagd, write_flagd
 from coordinator_common.flags.rollouts import (
+    Replacement,
     resumed,
     stop_notice,
     why_steps_ended,
@@ -68,7 +70,7 @@ from coordinator_common.flags.switch import (
 from coordinator_common.flags.table import FlagTable
 from coordinator_common.printing import json_text
 
-PART_FLAGS = 100
+PART_FLAGS = 50
 PART_SIZE_BYTES = 1024 * 1024
 """The limits for each transaction of an import that is too large for one request."""
 DAY_S = 86_400
@@ -263,10 +265,10 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
-            (value, stays_off, stopped), gets = replacement(client, name, document)
-            revision = put_keeping_session(client, ROOT + name, value).revision
-            stopped = stopped or why_stopped(client, name, value, revision)
-            show_written(name, revision, stopped, stays_off=stays_off, reduced=gets)
+            result, kept, gets, session = replace_flag(client, name, document, keep_session=True)
+            report_session(result.key, session)
+            stopped = kept.stopped or why_stopped(client, name, kept.value, result.revision)
+            show_written(name, result.revision, stopped, stays_off=kept.stays_off, reduced=gets)
 
 
 @flag.command("on", short_help="Switches a flag on.")
@@ -423,26 +425,15 @@ def import_flags(file: BinaryIO) -> None:
     except Fault as fault:
         raise InvalidArgument(str(fault)) from None
     with options().connect() as client:
-        present = {}
-        with contextlib.suppress(PermissionDenied):
-            present = {kv.key: kv for kv in read_readable(client, ROOT)}
-        puts, kept_off, stopped, reduced = [], [], {}, {}
-        for name, definition in found.flags.items():
-            kv = present.get((ROOT + name).encode())
-            kept = checked(name, msgspec.to_builtins(definition), b"" if kv is None else kv.value)
-            puts.append(Put(ROOT + name, kept.value, None if kv is None else kv.session))
-            if kept.stays_off:
-                kept_off.append(name)
-            if kept.stopped:
-                stopped[name] = kept.stopped
-            elif kv is not None and (gets := gets_if_reduced(kv.value, kept.value)):
-                reduced[name] = gets
-        try:
-            client.txn().then(*puts).commit(bulk=True)
-        except LimitExceeded as error:
-            if error.reason != "LIMIT_EXCEEDED":
-                raise
-            write_in_parts(client, puts)
+        written = replace_flags(client, found.flags)
+    kept_off, stopped, reduced = [], {}, {}
+    for name, (kv, kept) in written.items():
+        if kept.stays_off:
+            kept_off.append(name)
+        if kept.stopped:
+            stopped[name] = kept.stopped
+        elif kv is not None and (gets := gets_if_reduced(kv.value, kept.value)):
+            reduced[name] = gets
     report_left_out(found.left_out)
     printer = options().printer
     if printer.as_json:
@@ -452,9 +443,9 @@ def import_flags(file: BinaryIO) -> None:
             "stopped": stopped,
             "gets": reduced,
         }
-        printer.json({"written": len(puts)} | {k: v for k, v in details.items() if v})
+        printer.json({"written": len(written)} | {k: v for k, v in details.items() if v})
     else:
-        printer.line(f"wrote {len(puts)} flags")
+        printer.line(f"wrote {len(written)} flags")
         for name in kept_off:
             printer.line(stays_off_notice(name))
         for name, reason in stopped.items():
@@ -463,8 +454,60 @@ def import_flags(file: BinaryIO) -> None:
             printer.line(reduced_notice(name, gets))
 
 
-def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
-    """Writes flags in several transactions, because together they are too large for one request."""
+def replace_flags(
+    client: Client, flags: Mapping[str, Definition]
+) -> dict[str, tuple[KeyValue | None, Replacement]]:
+    """Writes flags, and tries again if others change them at the same time. Returns each flag's old and new value."""
+    values, written = {}, 0
+    try:
+        for _ in range(ATTEMPTS_MAX):
+            present: dict[str | bytes, KeyValue] = {}
+            with contextlib.suppress(PermissionDenied):
+                present = {kv.key: kv for kv in read_readable(client, ROOT)}
+            puts = []
+            for name in list(flags)[written:]:
+                kv = present.get(key := (ROOT + name).encode())
+                before = b"" if kv is None else kv.value
+                kept = checked(name, msgspec.to_builtins(flags[name]), before)
+                puts.append(Put(key, kept.value, None if kv is None else kv.session))
+                values[name] = kv, kept
+            try:
+                if put_if_unchanged(client, puts, present, bulk=True):
+                    return values
+            except LimitExceeded as error:
+                if error.reason != "LIMIT_EXCEEDED":
+                    raise
+                for part in checked_parts(client, puts):
+                    if not put_if_unchanged(client, part, present):
+                        break
+                    written += len(part)
+                else:
+                    return values
+        raise InvalidArgument("others keep changing the flags: try again")
+    except CoordinatorError:
+        if written:
+            print_error(f"the first {written} of {len(flags)} flags are written: import again")
+        raise
+
+
+def put_if_unchanged(
+    client: Client,
+    puts: Sequence[Put],
+    present: Mapping[str | bytes, KeyValue],
+    *,
+    bulk: bool = False,
+) -> bool:
+    """Writes keys, unless one of them has changed since it was read into `present`. Returns whether it wrote them.
+
+    Keys that are missing from `present` get no condition, because the user may lack the right to read them.
+    """
+    known = (present[put.key] for put in puts if put.key in present)
+    unchanged = (Key(kv.key).mod_revision == kv.mod_revision for kv in known)
+    return client.txn().when(*unchanged).then(*puts).commit(bulk=bulk).succeeded
+
+
+def checked_parts(client: Client, puts: Sequence[Put]) -> list[list[Put]]:
+    """Splits flags that are too large for one request into parts. Raises an error if the cluster would refuse one."""
     parts: list[list[Put]] = [[]]
     size_bytes = 0
     for each in puts:
@@ -477,13 +520,7 @@ def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
         # Check all parts before writing any. In a transaction without conditions, the `otherwise` branch never runs,
         # but the cluster still checks it against the user's rights and the limits.
         client.txn().otherwise(*part).commit()
-    for number, part in enumerate(parts):
-        try:
-            client.txn().then(*part).commit()
-        except CoordinatorError:
-            written = sum(map(len, parts[:number]))
-            print_error(f"the first {written} of {len(puts)} flags are written: import again")
-            raise
+    return parts
 
 
 def report_left_out(descriptions: Iterable[str]) -> None:

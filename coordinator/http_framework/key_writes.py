@@ -12,7 +12,7 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Reply
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
-from coordinator.http_framework.many_keys import ATTEMPTS_MAX
+from coordinator.http_framework.many_keys import ATTEMPTS_MAX, unchanged_since
 from coordinator.http_framework.selection import one_key
 from coordinator.http_framework.values import Id, session_of
 from coordinator.node.serving.failures import error_of
@@ -27,7 +27,7 @@ from coordinator.state.commands import (
     Txn,
     Write,
 )
-from coordinator.state.model import signed_id
+from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.results import (
     DeleteResult,
     Failure,
@@ -99,6 +99,22 @@ async def write_key(call: HttpCall, query: Replace, body: bytes) -> Reply[Writte
     assert isinstance(result, PutResult)
     left = 0 if result.prev is None or query.session is not None else result.prev.session
     return _written(revision, created=readable and result.prev is None, left=left)
+
+
+async def replace_key(
+    call: HttpCall, key: bytes, before: KeyValue | None, value: bytes
+) -> Reply[Written] | None:
+    """Like `write_key`, but writes nothing and returns None if the key has changed since it was read as `before`."""
+    conditions = Conditions.of(call.request)
+    expected, session = (0, 0) if before is None else (before.mod_revision, before.session)
+    if not conditions.allow(expected):
+        raise revision_mismatch(expected)
+    put = Put(one_key(call.node.limits, key), value, keep_session=bool(conditions and session))
+    revision, result = await _write(call, Txn((unchanged_since(key, before),), (put,)))
+    assert isinstance(result, TxnResult)
+    if not result.succeeded:
+        return None
+    return _written(revision, created=before is None, left=0 if conditions else session)
 
 
 async def delete_key(call: HttpCall, query: Remove) -> Written:

@@ -53,6 +53,12 @@ def nothing_new(selector: Selector, revision: int) -> Compare:
     return Compare(selector, Operator.LESS_OR_EQUAL, Target.MOD_REVISION, revision)
 
 
+def unchanged_since(key: bytes, before: KeyValue | None) -> Compare:
+    """Returns the condition that a key is still as it was read. `before` is None if the key did not exist."""
+    revision = 0 if before is None else before.mod_revision
+    return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, revision)
+
+
 async def run_all(
     call: HttpCall, compares: Sequence[Compare], ops: Sequence[Put | DeleteRange]
 ) -> int | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -49,6 +48,17 @@ class Edited(NamedTuple):
     """
 
 
+class Replaced(NamedTuple):
+    """The result of writing a new definition of a flag."""
+
+    result: PutResult
+    kept: Replacement
+    gets: str = ""
+    """The result of `gets_if_reduced` for the write."""
+    session: int | None = None
+    """The session that owns the flag's key now. It is 0 for no session, and None if the user may not read the flag."""
+
+
 def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Replacement:
     """Validates a definition, and returns the value to write to the flag's key; raises InvalidArgument.
 
@@ -64,21 +74,44 @@ def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Repl
     return kept
 
 
-async def replacement(
-    keys: KeySpace, name: str, document: Mapping[str, Any]
-) -> tuple[Replacement, str]:
-    """Returns the value to write for a new definition of a flag, and the result of `gets_if_reduced` for it.
+async def replace_flag(
+    keys: KeySpace, name: str, document: Mapping[str, Any], *, keep_session: bool = False
+) -> Replaced:
+    """Writes a new definition of a flag, and tries again if others change the flag at the same time.
 
-    The value can differ from the definition in two ways. A flag that was switched off stays off. A rollout schedule
-    (the timed steps that raise the percentage of users) that was stopped stays stopped.
+    If the user may read the flag, the stored value can differ from the definition in two ways. A flag that was switched
+    off stays off. A rollout schedule (the timed steps that raise the percentage of users) that was stopped stays
+    stopped.
     """
-    new, kv = checked(name, document), None
-    with contextlib.suppress(errors.PermissionDenied):
-        kv = await keys.get(ROOT + name)
-    if kv is None:
-        return new, ""
-    kept = checked(name, document, kv.value)
-    return kept, gets_if_reduced(kv.value, kept.value)
+    new, key = checked(name, document), ROOT + name
+    for attempt in range(ATTEMPTS_MAX):
+        try:
+            kv = await keys.get(key)
+        except errors.PermissionDenied:
+            return Replaced(await keys.put(key, new.value), new)
+        kept = new if kv is None else checked(name, document, kv.value)
+        gets = "" if kv is None else gets_if_reduced(kv.value, kept.value)
+        session = kv.session if kv is not None and keep_session else 0
+        if attempt and kv is not None and (kv.value, kv.session) == (kept.value, session):
+            # A concurrent write has stored the same value, as happens when many instances of a program start together.
+            return Replaced(PutResult(kv.key, kv.mod_revision), kept, gets, session)
+        if revision := await _put_if_unchanged(keys, kv, Put(key, kept.value, session)):
+            return Replaced(PutResult(key.encode(), revision), kept, gets, session)
+    raise errors.InvalidArgument(f"others keep changing flag {name}: try again")
+
+
+async def _put_if_unchanged(keys: KeySpace, before: KeyValue | None, put: Put) -> int | None:
+    """Writes a flag's key, and returns the revision, or None if the key has changed since it was read as `before`."""
+    unchanged = Key(put.key).mod_revision == (0 if before is None else before.mod_revision)
+    try:
+        result = await keys.txn().when(unchanged).then(put).commit()
+    except errors.LimitExceeded:
+        # A cluster that is out of space still accepts a write that switches a flag off, but not if the write's
+        # condition names an outdated revision. So check whether the flag has changed meanwhile.
+        if await keys.get(put.key) == before:
+            raise
+        return None
+    return result.revision if result.succeeded else None
 
 
 async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
@@ -87,8 +120,7 @@ async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Pu
     Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
     the scheduled steps of its rollout will not be taken. Otherwise it warns if users lose the on variant.
     """
-    (value, stays_off, stopped), gets = await replacement(keys, name, document)
-    result = await keys.put(ROOT + name, value)
+    result, (value, stays_off, stopped), gets, _ = await replace_flag(keys, name, document)
     if stays_off:
         _log.warning(stays_off_notice(name))
     if reason := stopped or await why_stopped(keys, name, value, result.revision):
@@ -124,17 +156,8 @@ async def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Defi
         value = checked(name, document_of(after)).value
         if value == write(before) and not fault:
             return Edited(before, after, kv.mod_revision, None)
-        unchanged = Key(kv.key).mod_revision == kv.mod_revision
-        try:
-            result = await keys.txn().when(unchanged).then(Put(kv.key, value, kv.session)).commit()
-        except errors.LimitExceeded:
-            # A cluster that is out of space still accepts a write that switches a flag off, but not if the write's
-            # condition names an outdated revision. So try again if the flag has changed meanwhile.
-            if await keys.get(kv.key) == kv:
-                raise
-            continue
-        if result.succeeded:
-            return Edited(before, after, result.revision, fault)
+        if revision := await _put_if_unchanged(keys, kv, Put(kv.key, value, kv.session)):
+            return Edited(before, after, revision, fault)
     raise errors.InvalidArgument(f"others keep changing flag {name}: try again")
 
 

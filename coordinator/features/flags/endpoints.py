@@ -6,7 +6,8 @@ directly.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any
@@ -36,13 +37,26 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.failures import revision_mismatch
-from coordinator.http_framework.key_writes import Remove, Replace, Written, delete_key, write_key
-from coordinator.http_framework.many_keys import ATTEMPTS_MAX, run_all
+from coordinator.http_framework.key_writes import (
+    Remove,
+    Replace,
+    Written,
+    delete_key,
+    replace_key,
+    write_key,
+)
+from coordinator.http_framework.many_keys import (
+    ATTEMPTS_MAX,
+    check_size,
+    keeping_session,
+    run,
+    unchanged_since,
+)
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local
 from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node
-from coordinator.state.commands import Put, Range, Selector
+from coordinator.state.commands import Put, Range, Selector, Txn
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.work.steps import TimeSlicer
@@ -484,11 +498,21 @@ class FlagApi:
         the schedule. The reply has the field `gets` if the new definition turns the flag off for some users.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
-        await call.read()
-        before = {query.key: self._node.state.get(key)}
-        kept = await self._replacing(call, query.key, value)
-        self._check_count(call, (key,))
-        reply = await write_key(call, Replace(name=key), kept.value)
+        reply: Reply[Written] | None
+        for _ in _attempts(call):
+            await call.read()
+            before = {query.key: self._node.state.get(key)}
+            kept = await self._replacing(call, query.key, value)
+            self._check_count(call, (key,))
+            if _readable(call, key):
+                reply = await replace_key(call, key, before[query.key], kept.value)
+            else:
+                # A condition on a key needs the right to read that key.
+                reply = await write_key(call, Replace(name=key), kept.value)
+            if reply is not None:
+                break
+        else:
+            raise _busy()
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
         written.switched_off = kept.stays_off or UNSET
         written.gets = (await _reduced(call, before, {query.key: kept})).get(query.key, UNSET)
@@ -604,7 +628,7 @@ class FlagApi:
                 await _checked(call, name, definitions.document_of(definitions.read(kept.value)))
         except Fault as fault:
             raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
-        if kept.stopped and call.node.rights.missing(Range(Selector(kv.key))) is not None:
+        if kept.stopped and not _readable(call, kv.key):
             # Hide the reason from a caller who may not read the flag, because it may name a service or a metric of the
             # flag's gates.
             return kept._replace(stopped="stopped earlier")
@@ -725,13 +749,25 @@ class FlagApi:
         )
         if len(values) > (most := call.node.limits.import_keys_max):
             raise too_large("the number of keys", len(values), most)
-        await call.read()
-        before = {name: self._node.state.get(key_of(name)) for name in values}
-        kept = {name: await self._replacing(call, name, value) for name, value in values.items()}
-        puts = [Put(key_of(name), each.value) for name, each in kept.items()]
-        self._check_count(call, (put.key for put in puts))
-        revision = await run_all(call, (), puts)
-        assert revision is not None
+        for _ in _attempts(call):
+            await call.read()
+            before = {name: self._node.state.get(key_of(name)) for name in values}
+            kept = {name: await self._replacing(call, name, values[name]) for name in values}
+            puts = [Put(key_of(name), each.value) for name, each in kept.items()]
+            self._check_count(call, (put.key for put in puts))
+            unchanged = [
+                unchanged_since(put.key, kv)
+                for put, kv in zip(puts, before.values(), strict=True)
+                if _readable(call, put.key)
+            ]
+            # The conditions don't count towards the size limit. They are smaller than the puts, which may fill only
+            # half of a frame between members.
+            check_size(call.node.limits, (), puts)
+            txn = Txn(tuple(unchanged), tuple(keeping_session(call.node, put) for put in puts))
+            if (revision := await run(call.node, txn)) is not None:
+                break
+        else:
+            raise _busy()
         return ImportedFlags(
             revision=revision,
             written=len(puts),
@@ -783,6 +819,20 @@ def _may_write(node: UserNode, query: FlagPath) -> None:
     node.require(Put(key_of(query.key), b""))
 
 
+def _readable(call: HttpCall, key: bytes) -> bool:
+    return call.node.rights.missing(Range(Selector(key))) is None
+
+
+def _attempts(call: HttpCall) -> Iterator[None]:
+    """Yields once for each attempt to replace flags, until the request's deadline.
+
+    A fixed number of attempts would not be enough when many instances of a program write their flags as they start.
+    """
+    deadline_s = call.deadline_s()
+    while asyncio.get_running_loop().time() < deadline_s:
+        yield
+
+
 def _busy() -> RequestError:
     return RequestError(
         Status.ABORTED, "KEY_CHANGED", "others keep changing the flag; try again", {"applied": "no"}
@@ -795,7 +845,7 @@ async def _reduced(
     """Summarises who gets which variant, for each readable flag that the write turned off for some users."""
     found, slicer = {}, TimeSlicer(call.node.user)
     for name, kv in before.items():
-        if kv is None or call.node.rights.missing(Range(Selector(kv.key))) is not None:
+        if kv is None or not _readable(call, kv.key):
             continue
         if gets := switch.gets_if_reduced(kv.value, written[name].value):
             found[name] = gets

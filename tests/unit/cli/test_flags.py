@@ -16,6 +16,7 @@ import coordinator_client
 from coordctl.commands import root
 from coordctl.options import Options
 from coordinator.settings.core import Limits
+from coordinator_client._sync import flag_edits
 from coordinator_common.flags import use
 from tests.unit.client.stage import StageThread
 
@@ -298,3 +299,29 @@ def test_a_deployment_that_takes_a_feature_away_says_so(coordctl, caplog, change
         assert coordctl.json("evaluate", "a", "ann")["value"] is False
     assert "gets" not in coordctl.json("put", "a", json.dumps(file | {"defaultVariant": "on"}))
     assert coordctl.json("put", "a", json.dumps(file))["gets"] == "off"
+
+
+@pytest.mark.parametrize("how", ["put_flag", "put", "import", "import in parts"])
+def test_a_deployment_keeps_a_concurrent_off(coordctl: Coordctl, monkeypatch, how: str) -> None:
+    on = {"variants": {"on": True, "off": False}, "defaultVariant": "on"}
+    coordctl.client.put_flag("z", on)
+    replacing = flag_edits.replacing
+
+    def switch_off_after_reading(before: bytes, value: bytes):
+        if before:
+            coordctl.client.switch_flag("z", on=False)
+        return replacing(before, value)
+
+    monkeypatch.setattr(flag_edits, "replacing", switch_off_after_reading)
+    if how == "put_flag":
+        coordctl.client.put_flag("z", on)
+    elif how == "put":
+        coordctl.run("put", "z", json.dumps(on))
+    else:
+        large = {"variants": {"a": "x" * (1 if how == "import" else 16_000)}}
+        flags = {f"f{n}": large for n in range(130)} | {"z": on}
+        done = coordctl.run("import", "-", "-o", "json", stdin=json.dumps({"flags": flags}))
+        assert json.loads(done.stdout) == {"written": 131, "switched_off": ["z"]}
+        revisions = [kv.mod_revision for kv in coordctl.client.range_all("/flags/", prefix=True)]
+        assert (len(revisions), len(set(revisions)) == 1) == (131, how == "import")
+    assert coordctl.run("evaluate", "z").stdout.startswith("off")

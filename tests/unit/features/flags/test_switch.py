@@ -7,12 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from coordinator.features.flags.endpoints import FlagApi
 from coordinator.settings.core import Limits
+from coordinator.state.commands import ChangeAccounts, GrantPermission
+from coordinator.state.model import SYSTEM, Access, Permission
 from tests.unit.features.flags.conftest import Stage, open_stage
 
 FLAG = "/api/v1/flags/a"
 RULE = {"if": [{"var": "qa"}, "on"]}
 ROLLOUT = {"variant": "on", "percent": 0.001, "steps": [{"percent": 100, "after_s": 3600}]}
+ON = {"variants": {"on": True, "off": False}, "defaultVariant": "on"}
+PUT, IMPORT = ("PUT", FLAG, ON), ("POST", "/api/v1/flagd", {"flags": {"a": ON}})
 
 
 async def values(stage: Stage) -> list[bool]:
@@ -83,3 +88,35 @@ async def test_a_deployment_that_undoes_on_says_so(stage: Stage) -> None:
         assert "gets" not in (await stage.ask(*request)).json
         await stage.ask("POST", f"{FLAG}/on")
         assert (await stage.ask(*request)).json["gets"] == gets
+
+
+@pytest.mark.parametrize(("asked", "headers"), [(PUT, {}), (PUT, {"If_Match": "*"}), (IMPORT, {})])
+async def test_a_deployment_keeps_a_concurrent_off(stage: Stage, monkeypatch, asked, headers):
+    await stage.ask(*PUT)
+    replacing = FlagApi._replacing
+
+    async def switch_off_after_reading(*given):
+        kept = await replacing(*given)
+        await stage.ask("POST", f"{FLAG}/off", node=1)
+        return kept
+
+    monkeypatch.setattr(FlagApi, "_replacing", switch_off_after_reading)
+    reply = await stage.ask(*asked, **headers)
+    assert await values(stage) == [False, False]
+    assert reply.json["switched_off"]
+
+
+async def test_concurrent_deployments_all_succeed(stage: Stage) -> None:
+    replies = await asyncio.gather(*(stage.ask(*asked) for asked in (PUT, IMPORT) * 12))
+    assert {reply.status for reply in replies} <= {200, 201}
+
+
+async def test_a_deployment_needs_no_right_to_read(stage: Stage) -> None:
+    await stage.ask(*PUT)
+    await stage.ask("POST", f"{FLAG}/off")
+    await stage.use_accounts()
+    write = Permission(b"/flags/a", b"/flags/b", Access.WRITE)
+    await stage.propose(ChangeAccounts(GrantPermission("page", write), SYSTEM))
+    for asked in (PUT, IMPORT):
+        reply = await stage.ask(*asked, Authorization=f"Bearer {stage.token('page')}")
+        assert reply.json["switched_off"]
