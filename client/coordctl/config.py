@@ -355,8 +355,11 @@ def rollout(
 ) -> None:
     """Gives a new version of a document to some programs first, and later to all.
 
-    FILE is only needed to start a rollout. If the document has changed since then, and the new version lacks that
-    change, --percent 100 is refused and shows the difference.
+    FILE is only needed to start a rollout. A new FILE resets the percentage to 0 and clears --instances, unless you
+    give these options again.
+
+    If the document has changed since the rollout began, and the new version lacks that change, --percent 100 is refused
+    and shows the difference.
     """
     with options().connect() as client:
         document = _find_document(client, application, profile, label)

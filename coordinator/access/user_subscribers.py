@@ -40,9 +40,9 @@ SESSION_KEYS_MAX = 1_000
 SORTED_AT_ONCE = 1_000
 
 NOT_SEEN = (
-    "Not seen are clients of ZooKeeper, single reads over gRPC or of keys, programs that keep an address or that are "
-    f"not running now, and lookups from more than {RECENT_S // 60} minutes ago or before a node's start. Clients "
-    "behind a proxy or a DNS resolver have its address."
+    "This list does not include ZooKeeper clients, one-time lookups over gRPC, direct reads of keys, or programs that "
+    "reuse a stored address or are not running now. A node forgets a lookup when it restarts, or after "
+    f"{RECENT_S // 60} minutes. Clients behind a proxy or a DNS resolver appear with the proxy's or resolver's address."
 )
 
 _decode_rows = msgspec.msgpack.Decoder(list[SubscriberRow]).decode

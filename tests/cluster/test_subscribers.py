@@ -59,4 +59,4 @@ def test_subscribers_of_all_nodes_and_the_node_that_is_missing(cluster):
         done = run("subscribers", "db")
         assert done.stdout.splitlines()[1].split()[:4] == ["api", "-", "127.0.0.1", "grpc"]
         assert f"the list is incomplete: {name} did not answer" in done.stderr
-        assert "Not seen are" in done.stderr
+        assert "This list does not include" in done.stderr

@@ -59,7 +59,7 @@ def test_the_panel_and_the_graph_as_root(page, programs):
     # On a busy machine, the first answer may lack a node.
     found.nth(4).wait_for()
     assert found.count() == 5
-    page.get_by_text("Not seen are").scroll_into_view_if_needed()
+    page.get_by_text("This list does not include").scroll_into_view_if_needed()
     check_view(page, "subscribers")
     page.get_by_role("link", name="Show in the graph").click()
     edges, boxes = rows(page, "Dependencies"), page.locator(".drawing .box")
@@ -81,7 +81,7 @@ def test_an_operator_sees_its_service_without_the_names_of_others(page, programs
     found.filter(has_text="ann").filter(has_text="127.0.0.1").wait_for()
     assert found.filter(has_text="hidden").count() == 2
     assert not any(name in "".join(found.all_inner_texts()) for name in ("root", "storefront"))
-    page.get_by_text("Not seen are").scroll_into_view_if_needed()
+    page.get_by_text("This list does not include").scroll_into_view_if_needed()
     check_view(page, "subscribers-limited")
     page.goto("/#/graph")
     rows(page, "Dependencies").filter(has_text="user ann").wait_for()

@@ -12,6 +12,6 @@ class RefreshSettings(Section):
     """The settings of refresh requests to Spring programs."""
 
     refresh_networks: tuple[str, ...] = networks(
-        "The networks in which Spring programs are notified of configuration changes. If the list is empty, no "
-        "program is notified."
+        "The networks that nodes may connect to in order to notify Spring programs of configuration changes. If the "
+        "list is empty, no program is notified."
     )

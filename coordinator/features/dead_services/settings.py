@@ -12,5 +12,6 @@ class DeadServiceSettings(Section):
     """The settings of the metrics about dead services."""
 
     metrics_name_services: bool = switch(
-        "Name dead and down services in `/metrics` even while authentication is on. Reading metrics needs no login."
+        "Show the names of dead and down services in `/metrics` even while authentication is on. Anyone who can reach "
+        "a node can then see these names, because reading metrics needs no login."
     )

@@ -44,7 +44,8 @@ class QuotaMetrics(Collector):
         by_quotas, by_shares = self._quotas.refusals()
         refusals = CounterMetricFamily(
             "coordinator_quota_refusals",
-            "Requests that a quota refused, by `kind` and `resource`.",
+            "Requests that were refused because they would exceed a quota. `kind` says whether the quota applies to a "
+            "`prefix` or a `user`, and `resource` names the limit.",
             labels=["kind", "resource"],
         )
         for labels, count in sorted(by_quotas.items()):
@@ -52,7 +53,8 @@ class QuotaMetrics(Collector):
         yield refusals
         yield counter(
             "coordinator_share_refusals",
-            "Requests that were refused because their caller already held its fair share of a `resource`.",
+            "Requests that were refused because the caller was already using its fair share of a limited resource "
+            "that all callers share. The label `resource` names that resource.",
             "resource",
             by_shares,
         )

@@ -33,6 +33,9 @@ Url = Annotated[
 TextPrefix = Annotated[
     str, Meta(description="Deliver changes of all keys that begin with this prefix.")
 ]
+Base64Prefix = Annotated[
+    str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
+]
 Service = Annotated[str, Meta(description="Deliver changes of the keys of this service.")]
 Paused = Annotated[
     bool,
@@ -48,7 +51,7 @@ class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
 
     url: Url
     prefix: TextPrefix | UnsetType = UNSET
-    prefix_base64: Base64Key | UnsetType = UNSET
+    prefix_base64: Base64Prefix | UnsetType = UNSET
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
     service: Service | UnsetType = UNSET
@@ -88,7 +91,7 @@ class WebhookReply(Struct, kw_only=True):
     id: str
     url: Url
     prefix: TextPrefix | UnsetType = UNSET
-    prefix_base64: Base64Key | UnsetType = UNSET
+    prefix_base64: Base64Prefix | UnsetType = UNSET
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
     service: Service | UnsetType = UNSET

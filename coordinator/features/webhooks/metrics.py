@@ -36,7 +36,7 @@ class WebhookMetrics(Collector):
         yield webhooks
         yield GaugeMetricFamily(
             "coordinator_webhooks_gone",
-            "Webhooks of the whole cluster that are paused because their target answered 410.",
+            "Webhooks in the whole cluster that are paused because their target answered with HTTP status 410 (Gone).",
             value=self.gone,
         )
         yield CounterMetricFamily(
