@@ -36,8 +36,8 @@ async def create(
     """
     if (size := len(description.encode())) > DESCRIPTION_SIZE_BYTES_MAX:
         raise too_many_bytes("the size of the description", size, DESCRIPTION_SIZE_BYTES_MAX)
-    # Secrets must be long, because their hash is fast enough to compute for every request, and so does not protect a
-    # short secret from guessing.
+    # Require a long secret. Secrets are hashed for every request, so the hash function is fast, and a short secret
+    # could be found from its hash by brute force.
     if secret and not _SECRET.fullmatch(secret):
         raise invalid("secret", "must be 22 to 256 characters of ASCII, without spaces")
     if id and (id == secret or not _ID.fullmatch(id)):

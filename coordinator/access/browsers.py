@@ -78,14 +78,17 @@ def check_name(node: Node, headers: Mapping[str, str], names: Sequence[str]) -> 
 
 
 def is_foreign(method: str, headers: Mapping[str, str]) -> bool:
-    """Returns whether a request breaks one of this module's rules, for a server without web pages or host names."""
+    """Returns whether a request may come from a foreign web page, according to this module's two rules.
+
+    This function is for servers that have no web pages of their own and no configured host names.
+    """
     if method not in SAFE_METHODS and ("Origin" in headers or "Sec-Fetch-Site" in headers):
         return True
     return _may_be_browser(headers) and not _is_private(_name_in(headers.get("Host", "")))
 
 
 def _may_be_browser(headers: Mapping[str, str]) -> bool:
-    # A page can change the value of these headers, but not leave them out.
+    # Browsers add these headers themselves, and a web page can't remove them to hide that it runs in a browser.
     return any(name in headers for name in ("Origin", "Sec-Fetch-Site", "Accept-Language"))
 
 

@@ -140,7 +140,8 @@ def denial(user: str, need: Need | None) -> Event:
     `need` is the missing access. It is None if the role root or a login was missing.
     """
     if need is None:
-        # An anonymous caller lacked a login rather than the role root, so its event has no action.
+        # The action "administer" means that the user lacked the role root. An anonymous caller was denied for not
+        # having logged in, so its event has no action.
         return Event(kind=DENIED, user=user, action="administer" if user else "")
     end = b"" if need.high is None else need.high
     return Event(

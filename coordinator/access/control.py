@@ -65,7 +65,8 @@ class AccessControl:
         """Returns gRPC services that dispatch each call to the services that `build` creates for the caller.
 
         `translate` converts the refusals of the access layer, for a protocol that has errors of its own.
-        `waits_while_stale` returns whether a stale member lets a call wait for a while; see `Host.grpc`.
+        `waits_while_stale` returns whether a call should wait, instead of failing at once, while this member's data may
+        be out of date; see `Host.grpc`.
         """
         found = UserServices(
             self.identify,

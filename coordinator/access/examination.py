@@ -24,7 +24,10 @@ VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
 
 def without_details(vitals: VitalsT) -> VitalsT:
-    """Returns a member's vitals with key names hidden, and also backup and reload errors, which may name files."""
+    """Returns a member's health data with key names and the texts of backup and reload errors hidden.
+
+    The error texts are hidden because they may contain file names.
+    """
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
     skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
     files = tuple(

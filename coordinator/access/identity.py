@@ -122,7 +122,7 @@ class Identifier:
     def seconds_left(self, call: Call) -> float | None:
         """Returns the seconds until a call's token expires, or None if the call has no token that expires.
 
-        The call must just have been identified.
+        Use this method only directly after `__call__` has accepted the same call.
         """
         accounts = self._node.state.accounts
         token = _token_of(call) if accounts.enabled else None

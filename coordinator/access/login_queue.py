@@ -42,9 +42,9 @@ class _Attempt:
     result: asyncio.Future[Any]
     source_turn: int
     name_turn: int
-    """The numbers of the last turns that the attempt's source and its user name have had.
+    """`source_turn` and `name_turn` record when the attempt's address and its user name last had a turn.
 
-    Both start as the number of the queue's last turn before the attempt arrived.
+    The queue numbers its turns. When an attempt arrives, both fields are set to the number of the latest turn.
     """
 
     def place(self) -> list[int]:

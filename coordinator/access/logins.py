@@ -221,7 +221,8 @@ class Logins:
         return login
 
     def _proof(self, name: str, password: str) -> bytes:
-        # The length marks where the name ends. A separator would not do, as the name may contain any character.
+        # Prefix the name's length, so that different pairs of name and password never give the same input. A separator
+        # would be ambiguous, because a name may contain any character.
         return hmac.digest(self._key, f"{len(name)} {name}{password}".encode(), hashlib.sha256)
 
     def _issue(self, name: str, epoch: int, ttl_ms: int) -> str:

@@ -1,8 +1,9 @@
 """Replaces a role's permissions, a user's roles or a token, without exposing a half-finished change.
 
 Normally a replacement is a single command in the log. Until an upgrade to REPLACEMENTS_VERSION is finalized, it takes
-several commands: first all that grant rights, then all that revoke rights. So at every moment, access that both the old
-and the new state allow is allowed, and access that neither allows is denied.
+several commands: first all that grant rights, then all that revoke rights. So a right that exists both before and after
+the replacement is never missing in between. A right that exists neither before nor after it is never granted in
+between.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ def steps_of(
         held = user.roles if (user := accounts.user(name)) else ()
         giving += [c.AddUser(name)] if change.new else []
         giving += [c.GrantRole(name, each) for each in change.roles if each not in held]
-        # The role root is revoked last, because the user may be making this change, and needs that role for each step.
+        # The role root is revoked last. Users may change their own roles, and each step of the change needs the role
+        # root.
         lost = sorted(set(held) - set(change.roles), key=lambda each: (each == ROOT, each))
         return giving, [c.RevokeRole(name, each) for each in lost]
     name, taking = change.role, list[c.AccountChange]()
@@ -75,8 +77,9 @@ async def _add_again(node: Node, change: c.ReplaceToken) -> None:
     proposals = (change_accounts(node, each, node.timing.deadline()) for each in steps)
     deleted, added = await asyncio.gather(*proposals, return_exceptions=True)
     if getattr(deleted, "reason", "") == Code.TOKEN_NOT_FOUND.name and isinstance(added, int):
-        # Somebody revoked the token after the read, and it has just been added again, so delete it once more. The old
-        # format has no conditional command that could prevent this.
+        # The deletion found no token, so somebody revoked it after the read above. `AddToken` has undone that
+        # revocation, so delete the token again. Before REPLACEMENTS_VERSION, no command can replace a token only if it
+        # still exists.
         await change_accounts(node, steps[0], node.timing.deadline())
     for result in deleted, added:
         if isinstance(result, BaseException):

@@ -1,8 +1,8 @@
 """Turns a stale member's authentication and permission errors into errors that clients retry elsewhere.
 
-A stale member may have missed a new token, password or right, so its refusal may be wrong. Clients give up after a
-refusal, but try another member after `NotCurrent`. The exception is a caller who asks for the state of this very
-member: that caller has nowhere else to go, so the APIs send it the original refusal.
+A member is stale if its data may be out of date. It may have missed a new token, password or right, so its refusal may
+be wrong. Clients give up after a refusal, but try another member after `NotCurrent`. A request for this member's own
+state can't be answered by another member, so for such a request the APIs send the original refusal.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Users' login tokens. They are signed with a secret of the cluster, so any member can check any token.
 
-A token consists of a signature, the user's name, the user's epoch and the expiry time, in base64. Setting a new
-password raises the user's epoch (`model.User`), and so invalidates all earlier tokens.
+A token consists of a signature, the user's name, the user's epoch and the expiry time, in base64. The epoch is a number
+that is stored with the user (`model.User`). Setting a new password raises it, and so invalidates all earlier tokens.
 """
 
 from __future__ import annotations
@@ -90,7 +90,8 @@ def join_secret(accounts: Accounts, member: int) -> str:
 
     Every member can compute the secret. It can't be reused for a later member, because member ids are never reused.
     """
-    # No token's body begins with this prefix, so the signature can't be used for a token.
+    # Login tokens are signed with the same secret, but their bodies never begin with this prefix. So a join secret does
+    # not help to forge a login token.
     signature = _sign(accounts.secret, b"join\0%d" % member)
     return base64.urlsafe_b64encode(signature[:JOIN_SECRET_BYTES]).decode()
 

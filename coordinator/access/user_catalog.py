@@ -39,7 +39,8 @@ def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
     if part.end is not None and part.end.startswith(ROOT):
         end = bisect_left(names, part.end[len(ROOT) :].decode("latin-1"))
     yield from names[bisect_left(names, low) : end]
-    # A name that sorts before the range can still have its keys in the range, because the keys add a slash to the name.
+    # Also yield names that sort before the range although their keys may be in it. For example, "web" sorts before a
+    # range that starts at "web-", but its keys begin with "web/", which sorts after "web-".
     for name in (low[:length] for length, letter in enumerate(low) if letter <= "/"):
         place = bisect_left(names, name)
         if place < len(names) and names[place] == name:
@@ -167,7 +168,8 @@ class UserCatalog:
         return self._catalog.revision_of(name) if self.shows(name) else 0
 
     def changed_at(self, name: str) -> int:
-        # No service is named EVERY, so a hidden service gets the same revision as a service that does not exist.
+        # A hidden service must get the same revision as a service that does not exist. So look up EVERY instead, which
+        # is never the name of a service.
         return self._catalog.changed_at(name if self.shows(name) else EVERY)
 
     def last_change(self) -> int:

@@ -2,8 +2,8 @@
 
 Services get a `UserNode` for each caller in place of the node, so no service can forget a check. Only parts that serve
 no user's data, such as metrics, get the node itself. Reads and watches are checked here. Writes are checked here too,
-but only to refuse them early: the deciding check happens when a write is applied, with the rights in force at that
-position of the log.
+but only to refuse them early. The final check happens when the state machine applies the write, and uses the rights
+that the user has at that point in the log.
 """
 
 from __future__ import annotations
@@ -149,9 +149,10 @@ def _always_on() -> RequestError:
 
 def _needs_root(put: Put) -> bool:
     # Three kinds of put need the role root. A certificate's revocation can't be undone, and could lock out root and the
-    # members. An entry under `REGISTRIES` makes the catalog publish keys, which may belong to other users. A webhook in
-    # a session could forge its owner: when a session ends, its keys may be rewritten in the cluster's name, and a
-    # webhook written in that name is trusted to say who owns it.
+    # members. An entry under `REGISTRIES` makes the catalog publish keys, which may belong to other users. A webhook's
+    # key that is attached to a session could be used to forge the webhook's owner. When a session ends, its keys may be
+    # rewritten with the cluster itself as their author. If a webhook has that author, the owner named in its value is
+    # trusted.
     return put.key.startswith(
         (REVOKED, REGISTRIES, WEBHOOKS) if put.session else (REVOKED, REGISTRIES)
     )
@@ -269,7 +270,10 @@ class UserNode:
             raise self.refusal(None)
 
     def as_root(self) -> UserNode:
-        """Returns a node with all rights, for code that has done its own check. The audit log still names this user."""
+        """Returns a node with all rights, for code that has checked the user's rights itself.
+
+        The audit log still names this user.
+        """
 
         def record(event: Event) -> None:
             self._record(msgspec.structs.replace(event, user=self._user))
@@ -279,7 +283,8 @@ class UserNode:
     def writing_for(self, owner: str, keys: Sequence[bytes]) -> _Recorded:
         """Returns a context manager that audits a write on behalf of `owner`. Needs the role root.
 
-        The audit entry is needed because history will show `owner` instead of this user. `keys` must be sorted.
+        The audit entry is needed because the keys' history will name `owner` as the author, not this user. `keys` must
+        be sorted.
         """
         self.require_root()
         name, end = SYSTEM_NAME if owner == SYSTEM else owner, keys[-1] + b"\0"
@@ -363,7 +368,8 @@ class UserNode:
         accounts = state.accounts
         if not accounts.enabled or accounts.rights(self._user).root:
             return state
-        # The wrapper is not cached, because every connection would then leave a reference cycle.
+        # Don't cache the `UserState`. It refers to this object, so caching it would create a reference cycle for every
+        # connection.
         return UserState(self._node, self)
 
     async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
@@ -552,7 +558,7 @@ class UserNode:
     async def save(self, *, other_secret: bool = False) -> AsyncIterator[SnapshotDownload]:
         if not self.rights.root:
             self._require_backup_role()
-            # The snapshot gets a different secret, because with the cluster's secret the user could sign a token for
+            # Replace the token-signing secret in the snapshot. With the real secret, this user could sign a token for
             # root.
             other_secret = True
         with self._recorded(change("save snapshot")):

@@ -89,7 +89,8 @@ class UserQuotas:
     async def usage(self) -> AsyncIterator[Usage]:
         """Yields the user's own usage. For the role root, it yields every user's usage, largest space first.
 
-        It pauses between users, so the rows of a long report are not all from the same moment.
+        The method yields to the event loop between users, so the rows of a long report are not all from the same
+        moment.
         """
         self._user.require_user()
         if not self._user.rights.root:
@@ -137,8 +138,8 @@ class UserQuotas:
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
         """Returns two tables that count refused requests.
 
-        The first counts refusals due to quotas, by kind and resource. The second counts refusals due to fair shares, by
-        resource.
+        The first table counts requests that exceeded a quota, by the kind of quota ("prefix" or "user") and the
+        resource. The second counts requests that exceeded the user's fair share of a resource, by resource.
         """
         self._user.require_root()
         return self._shares.quotas.refusals, self._shares.refusals

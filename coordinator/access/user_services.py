@@ -116,7 +116,8 @@ class UserServices:
         """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
 
         `translate` converts refusals, and the error of a stale member, to the protocol's own errors.
-        `waits_while_stale` returns whether a stale member lets a call wait for a while; see `Host.grpc`.
+        `waits_while_stale` returns whether a call should wait, instead of failing at once, while this member's data may
+        be out of date; see `Host.grpc`.
         """
         self._freshness = freshness
         self._translate = translate
@@ -218,8 +219,8 @@ class UserServices:
                 ):
                     await self._find(stream).streams[name](stream)
             except RequestError as error:
-                # Don't make the refusal retryable for streams that are meant to work without a majority, such as etcd's
-                # snapshots.
+                # Some streams, such as etcd's snapshot download, are meant to work on a member that has no majority.
+                # For these, send the refusal as it is, instead of an error that makes the client try another member.
                 final = method.checks_staleness and self._waits_while_stale(stream)
                 raise self._judged(error, stream, final=final) from None
 

@@ -25,7 +25,10 @@ End = Callable[[RequestError], None]
 
 CHECK_S_MIN = 0.01
 CHECK_S_MAX = 3600.0
-"""The longest time between two checks of an expiring token, since the wall clock may be changed while a timer runs."""
+"""The longest time between two checks of a token that will expire.
+
+A single timer for the expiry could fire too late, because the wall clock may be changed while the timer runs.
+"""
 
 
 class _OpenStream:
@@ -98,8 +101,8 @@ class UserStreams:
             stream.timer.cancel()
         if (left_s := self._seconds_left(stream.call)) is not None:
             wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
-            # All streams of one token expire together, so their checks are queued in `_rechecks` instead of run at
-            # once.
+            # The timers of all streams with the same token fire together. Queue the checks in `_rechecks`, so that they
+            # don't block the event loop.
             loop = asyncio.get_running_loop()
             stream.timer = loop.call_later(wait_s, self._rechecks.add, (stream,))
 
@@ -127,7 +130,7 @@ class UserStreams:
 
 
 class RenewableStream:
-    """Implements `Stream` for requests whose field `token` replaces the token with which the stream was opened.
+    """A `Stream` on which the client can renew its token, by sending the new token in a request's field `token`.
 
     `UserStreams` verifies the new token when it would have checked the old one, and ends the stream unless the new
     token is valid and belongs to the same user.
@@ -180,8 +183,9 @@ class EndingStream:
 
     async def stopping(self) -> RequestError:
         stopping = asyncio.ensure_future(self._stream.stopping())
-        # From Python 3.14 on, a task that is cancelled in `asyncio.wait` forms a reference cycle with its error. That
-        # cycle would keep the closed connection in memory, as long-lived objects are exempt from garbage collection.
+        # Wait on an event instead of using `asyncio.wait`. From Python 3.14 on, a task that is cancelled in
+        # `asyncio.wait` forms a reference cycle with its error. That cycle would keep the closed connection in memory,
+        # as long-lived objects are exempt from garbage collection.
         either = asyncio.Event()
         for each in (stopping, self._end):
             each.add_done_callback(lambda _: either.set())

@@ -1,6 +1,7 @@
 """Decides whether a client or member that has passed OpenSSL's handshake may use its connection.
 
-OpenSSL is not asked to check revocations (see `revocation`), and for a resumed session it checks nothing at all.
+These checks add to OpenSSL's own. OpenSSL is not configured to check revocations (see the module `revocation`), and it
+checks no certificates at all when a TLS session is resumed.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ CACHED_BYTES_MAX = 4_096
 Connection = ssl.SSLObject | ssl.SSLSocket
 
 _parse_cached = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
-"""The cache matters because each new revocation makes the node check all its connections."""
+"""A cached `parse`. Without the cache, each new revocation would parse the certificates of all connections again."""
 
 
 class Revoked(str):
@@ -68,7 +69,10 @@ class Admission:
         )
 
     def _uses_under(self, new: Authorities) -> dict[Certificate, _Use]:
-        """Returns the usage records of the CAs that a new CA file still trusts, except for CAs reissued in it."""
+        """Returns the usage records to keep when the CA file is replaced by `new`.
+
+        A CA's record is dropped if the new file no longer trusts that CA, or has a new certificate for it.
+        """
         if new.certificates == self._authorities.certificates:
             return self._uses
         uses = self._uses.copy()
@@ -102,7 +106,8 @@ class Admission:
     def refusal(self, connection: Connection, *, new: bool) -> str:
         """Returns why a connection is refused, or an empty string.
 
-        Validity dates are checked only if the connection is `new`, so it stays open when its certificates expire.
+        Validity dates are checked only if the connection is `new`. An existing connection therefore stays open when its
+        certificates expire.
         """
         if not (new or self.has_revocations) or connection.context.verify_mode == ssl.CERT_NONE:
             return ""
@@ -116,7 +121,8 @@ class Admission:
                 shown = _parsed((inner.get_unverified_chain() or ())[: LENGTH_MAX + 1])
                 return self.refusal_of_shown(shown, dates=new, connection=connection)
             chain = inner.get_verified_chain() or ()
-            # OpenSSL does not check the dates of an anchor from `contexts._mark_as_anchors`.
+            # Check the dates of the trust anchor here. OpenSSL skips them if the anchor is an intermediate CA that
+            # `contexts._mark_as_anchors` has marked as trusted.
             for anchor in _parsed(chain[1:][-1:]):
                 if new and (fault := fault_of_link(anchor, (), issues=True)):
                     return fault
@@ -124,8 +130,8 @@ class Admission:
             if self.has_revocations:
                 above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
                 if above and not above[-1].is_root:
-                    # The CA file may lack the certificates between the trust anchor and the signer of a CRL, so also
-                    # use the certificates that the peer sent.
+                    # The chain ends at an intermediate CA, which a CA further up may have revoked. The CA file may lack
+                    # the certificates that link the two, so also use those that the peer sent.
                     sent = _parsed(inner.get_unverified_chain()[1:LENGTH_MAX])
                     above = self._extended_by_peer(above, sent)
                 if refusal := self._revocation(above):

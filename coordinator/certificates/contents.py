@@ -63,8 +63,9 @@ def _is_issued_by(
 ) -> bool:
     """Returns whether `issuer` has signed a certificate.
 
-    If both come from the node's own files (`installed`), matching key identifiers are proof enough. So most nodes never
-    load the package `cryptography`. In all other cases, the signature is verified.
+    If both come from the node's own files (`installed`), it is enough that the certificate names the issuer's key
+    identifier. With this shortcut, most nodes never load the package `cryptography`. In all other cases, the signature
+    is verified.
     """
     named = certificate.issuer_key_id
     is_named = named == issuer.key_id if named else certificate == issuer

@@ -33,9 +33,9 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
     context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if server:
-        # Send no session tickets: they take a sixth of a handshake's time, and are useless after a restart, when most
-        # clients connect. TLS 1.3 then keeps no sessions. TLS 1.2 clients may still resume, because Python can't turn
-        # off the session cache.
+        # Send no session tickets. Creating them takes a sixth of a handshake's time. They would rarely help, because
+        # most clients connect just after the node restarts, and a restart invalidates all tickets. Without tickets, TLS
+        # 1.3 can't resume sessions. TLS 1.2 still can, because Python can't turn off the session cache.
         context.num_tickets = 0
     _load_certificate(context, contents.certificate_file, contents)
     if contents.authorities_file is not None:

@@ -98,7 +98,7 @@ class Renewable(Generic[T]):
                 return False
             try:
                 self._reload()
-            except Exception as error:  # No error may end the caller's periodic checks.
+            except Exception as error:  # Catch everything, so that periodic reloads go on.
                 self._add_revocations()
                 if self._reloads.end(str(error) or repr(error)) or force:
                     log.warning(
@@ -113,7 +113,10 @@ class Renewable(Generic[T]):
             return True
 
     def _announce(self) -> None:
-        """Logs the first load. The constructor does not, because commands also use it to check files."""
+        """Logs, once, that the files have been loaded.
+
+        The constructor does not log this, because commands also create a `Renewable` just to validate the files.
+        """
         if not self._announced and self.contents.authorities_file is not None:
             self._announced = True
             self._log_use("loaded the certificate files")
@@ -146,8 +149,8 @@ class Renewable(Generic[T]):
         if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
             return wrong
         old, new = self.contents.certificates, contents.certificates
-        # A certificate from a different CA is allowed to omit the host, because a public CA can't issue a certificate
-        # for a private address.
+        # Require the new certificate to keep the node's advertised host only if the CA is the same. The operator may be
+        # switching to a public CA, which can't issue a certificate for a private address.
         same_issuer = old.own and new.own and old.own[0].issuer == new.own[0].issuer
         host = validity_of_chain(new.own, new.authorities, self._host).missing_host
         if same_issuer and host and not self._of_own.missing_host:

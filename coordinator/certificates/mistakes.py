@@ -9,7 +9,10 @@ from pathlib import Path
 from coordinator.certificates.contents import Contents
 
 _DER = re.compile(rb"[\x30\xa0][\x03-\x7f]\x06[\x03-\x0b]|\x02\x01\x00\x02[\x81\x82]")
-"""Detects DER by bytes that text never has: the start of an algorithm or curve identifier, or of an RSA key."""
+"""Detects binary (DER) content in a file that should be PEM text.
+
+It matches the first bytes of an algorithm identifier, a curve identifier or an RSA key, which never occur in text.
+"""
 _HTML = re.compile(rb"^[ \t]*<(?:!doctype html|html)\b", re.IGNORECASE | re.MULTILINE)
 _BEGIN = re.compile(rb"^-----BEGIN ([A-Z0-9 ]{1,40})-----", re.MULTILINE)
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")

@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----\s*", re.DOTALL)
 FILES_CACHED_MAX = 2
-"""The cache holds the clients' and the members' CA file, so that retries of a failed reload don't parse long CRLs."""
+"""The number of CA files whose parsed CRLs are cached: one file for clients, and one for members.
+
+Without the cache, each retry of a failed reload would parse the CRLs again, and they can be long.
+"""
 
 
 class Revocations:

@@ -81,9 +81,10 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
 
     The reported expiry is the earliest among the CAs in use. If no CA is in use, it is the latest expiry in the file.
 
-    The authorities above the node's `own` certificate count as in use, and so does the newest version of each valid
-    intermediate. If no intermediate is valid, the one that expires last counts. Other authorities don't count, because
-    they may be left over from a replacement.
+    The CAs in the chain of the node's `own` certificate count as in use. So does each valid intermediate CA; if it has
+    several certificates, the one that expires last counts. If no intermediate is valid, the intermediate with the
+    latest expiry counts. Other CAs don't count, because they may be old CAs that were left in the file after being
+    replaced.
     """
     found, now_s = sorted(authorities.certificates, key=_times), time.time()
     intermediates = [each for each in found if each.is_authority and not each.is_root]
@@ -94,7 +95,8 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
     parents = _signers(intermediates, authorities)
     if replace(authorities, certificates=[*roots, *intermediates]).rootless:
-        # An intermediate's issuer is not in the file, so any of the roots may be above that intermediate.
+        # The file lacks the issuer of some intermediate CA, so its chain can't be followed. Count all roots as parents,
+        # because the chain could lead to any of them.
         parents += roots
     return Validity(
         authorities=_labels(authorities.certificates),

@@ -13,7 +13,7 @@ class Identity(NamedTuple):
     cluster_id: str = ""
     """The cluster's id, which only Coordinator's nodes send."""
     peers: frozenset[str] = frozenset()
-    """The addresses of the servers in Raft."""
+    """The Raft addresses of all servers of the cluster, as Consul's `status/peers` lists them."""
     instances: frozenset[str] = frozenset()
     """The registered instances.
 

@@ -43,7 +43,7 @@ class Endpoints:
         self._addresses = list(served) or [at for at, each in found.items() if each]
 
     def avoid(self, hosts: Collection[str]) -> None:
-        """Uses the nodes on these hosts last."""
+        """Changes the order in which the nodes are called, so that the nodes on `hosts` come last."""
         self._addresses.sort(key=lambda each: split_address(each)[0] in hosts)
 
     def ask(self, method: str, request: object) -> Any:

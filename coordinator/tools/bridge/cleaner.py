@@ -1,4 +1,7 @@
-"""A helper process that removes a bridge's copies after the bridge has crashed, if the registry would keep them."""
+"""A helper process that cleans up after a bridge has crashed.
+
+It removes the instances that the bridge has copied into a registry, for registries that might not expire them.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ class Cleaner:
 
 
 async def clean(registry: Registry, ttl_s: int) -> None:
-    """Removes the copies that no bridge has taken over within about the TTL."""
+    """Removes the copied instances from a registry, unless another bridge starts renewing them within about one TTL."""
     clock = asyncio.get_running_loop().time
     began = clock()
     while clock() < began + RETRY_S:

@@ -195,7 +195,8 @@ def access(
         try:
             split_address(address)
         except ValueError as error:
-            # Don't quote the address: if a password contains a comma, the error would reveal part of the password.
+            # Leave the address out of the error if the option contains a login. The option is split at commas, so the
+            # invalid address may be a piece of a password that has a comma.
             why = (
                 "give host:port or a URL; write a comma in a password as %2C"
                 if "@" in text

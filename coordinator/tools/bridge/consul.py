@@ -1,8 +1,8 @@
 """Reads and writes instances through Consul's API, as one side of a bridge.
 
 Copies are registered as services of the agent that the bridge talks to, because only agents run TTL checks. An instance
-written directly to the catalog would keep its status forever, and on an agent's node, Consul's anti-entropy would
-remove it.
+written directly to the catalog would keep its status forever. Also, if its node has an agent, that agent would remove
+it as unknown (Consul's anti-entropy).
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ from coordinator.tools.marks import IMPORTED
 SERVERS = "consul"
 """The service of Consul's servers, which always has instances."""
 REREAD_S = 30.0
-"""The maximum time between reads of a service. Polling is needed because a node's new address changes no index."""
+"""The maximum time between two reads of a service.
+
+Services are reread periodically, because the index of the service list does not change when a node gets a new address.
+"""
 STATUSES = ("passing", "warning", "critical")
 
 NO_PORTS = 'unknown field "Ports"'
@@ -118,8 +121,9 @@ class Consul(Registry):
             services[name] = known
 
         await for_each(names.keys() - {SERVERS}, update)
-        # Detect ACL filtering through a service that always exists. Older Consul versions have no header that marks
-        # filtered results, and newer versions don't send it to a caller without a token.
+        # The service `consul` always has instances, so if they are missing, ACLs are hiding results. The headers don't
+        # reliably show this. Older Consul versions have no header that marks filtered results, and newer versions don't
+        # send it to a caller without a token.
         if SERVERS not in names or not await self._entries(SERVERS):
             raise Unavailable("it hides services or nodes: allow the bridge to read all")
         for name in self._services.keys() - unreadable.keys():
@@ -206,7 +210,8 @@ class Consul(Registry):
         body = {"Status": _lease_status(copy)}
         await self._servers.ask("PUT", f"agent/check/update/{quote(copy.id, safe='')}", body)
         if (imported := self._imported.pop(_place(copy), None)) is not None:
-            # Remove the imported duplicate of this instance, whose status has been frozen since the import ended.
+            # An earlier import has also registered this instance. Remove that duplicate, because nothing has updated
+            # its status since the import ended.
             await self._servers.ask("PUT", "catalog/deregister", imported)
             self.say(
                 f"removed the imported {copy.service}/{imported['ServiceID']}, which a copy replaces"
@@ -215,7 +220,8 @@ class Consul(Registry):
     async def has_expired(self, copy: Instance) -> bool:
         """Treats every critical copy as expired.
 
-        The copy of a critical original looks the same in a list, but dropping it harms no client.
+        A copy is critical either because its TTL has run out, or because its original is critical. Its status does not
+        show which. Treating both as expired is harmless, because clients don't use critical instances.
         """
         return copy.status == "critical"
 

@@ -1,13 +1,13 @@
 """Keeps a copy of each instance of one registry in the other, in both directions.
 
 Each side is read by one task and written by another, so a side that hangs delays nothing on the other side. A copy has
-its own id, which differs from the original's and is the same for all bridges. So a copy never replaces an original, and
-a program that moves to the other registry never takes a copy over. A bridge removes only the copies that it has
-maintained itself; other copies expire because nobody renews them.
+its own id, which differs from the original's and is the same for all bridges. So writing a copy never overwrites an
+original. Likewise, a program that moves to the other registry does not overwrite its own copy when it registers there.
+A bridge removes only the copies that it has maintained itself; other copies expire because nobody renews them.
 
-A bridge writes a copy only while it can see the original. Otherwise it only renews the copy, and only within the copy's
-TTL. A copy that the target has lost can't be told from a copy that another bridge has removed, so neither is written
-again while the source is down.
+The registry with the original is the *source*, and the registry with the copy is the *target*. A bridge writes a copy
+only while it can see the original. While the source is down, the bridge only renews the copies that have not expired.
+It does not recreate a missing copy, because another bridge may have removed that copy on purpose.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class Direction:
         self._copies: dict[str, _Copy] = {}
         self._planned: list[Instance] | None = None
         self._read_at = -math.inf
-        """The start time of the source read with which the copies were last compared."""
+        """The source's `read_at` at the time when the copies were last compared with the source's instances."""
         self._recoveries = 0
         self._failure = ""
         self._count = -1
@@ -148,7 +148,10 @@ class Direction:
         return {i.id: i for i in found if i.is_copy_from(self._source.name)}
 
     async def adopt(self) -> bool:
-        """Keeps an earlier bridge's unexpired copies until the source can be read; returns whether there are any."""
+        """Takes over the unexpired copies that an earlier bridge wrote, and returns whether there are any.
+
+        This bridge then renews those copies while the source can't be read.
+        """
         # Read the target again: copies may have expired while the bridge was waiting for the source.
         await self._target.read()
         expires_at = self._target.read_at + self._ttl_s
@@ -280,7 +283,8 @@ class Direction:
                 else:
                     await self._refresh(copy, listed.get(copy.wanted.id))
             except Unavailable as error:
-                # Postpone this copy, so that it can't block the other copies if it causes the failure.
+                # This particular copy may be what makes the target fail. Postpone it, so that the other copies go
+                # first.
                 copy.due_at = clock() + 2 * READ_INTERVAL_S
                 if not self._target.failure:
                     copy.refusal = f"can't write {copy.label}: {error}"
@@ -349,8 +353,8 @@ class Direction:
         if self._read_at < copy.expires_at <= asyncio.get_running_loop().time():
             # The bridge stalled until the copy expired. The original may be gone by now, so wait for a new read.
             return False
-        # Rewrite a copy that another bridge has altered. A copy that is missing from the target's list is only renewed,
-        # because the list may be stale.
+        # Rewrite a copy that another bridge has altered. If the target does not list the copy, just try to renew it:
+        # the target's list may be out of date, and the copy may exist.
         current = copy.written == copy.wanted and (listed is None or _agrees(listed, copy.wanted))
         return not current and self._is_seen(copy)
 

@@ -40,7 +40,10 @@ FIELDS = (
     "secureVipAddress",
 )
 STICKY = {"UP", "OUT_OF_SERVICE"}
-"""Eureka ignores a registration's change from one of these statuses to the other, so `write` goes through DOWN."""
+"""Eureka keeps the old status if a new registration changes an instance from one of these statuses to the other.
+
+So `write` first registers the instance as DOWN, and then with the new status.
+"""
 XML_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 NOT_IN_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
@@ -117,7 +120,8 @@ class Eureka(Registry):
     async def sweep(self, copies: Collection[Instance]) -> None:
         """Removes the given copies from a real Eureka unless they are renewed within 1.5 renewal intervals.
 
-        When many renewals stop at once, as when a bridge exits, Eureka enters self-preservation and expires no lease.
+        Eureka can't be relied on to expire the copies. When a bridge exits, many renewals stop at once. Eureka then
+        enters self-preservation mode, in which no lease expires.
         """
         if not self._real:
             return

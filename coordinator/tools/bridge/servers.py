@@ -26,7 +26,8 @@ HIDING = (PARTIAL_VIEW, "X-Consul-Results-Filtered-By-ACLs")
 ITEM_REFUSALS = range(300, 501)
 """The HTTP statuses that count as a refusal of one request, not as an outage.
 
-Consul and Eureka answer many invalid requests with 500, and Consul redirects paths that contain unusual names.
+The range includes 500, because Consul and Eureka answer many invalid requests with it. It includes redirects, because
+Consul redirects requests whose paths contain unusual names.
 """
 
 
@@ -50,7 +51,8 @@ class Answer(NamedTuple):
 class Servers:
     """An HTTP client that fails over between the servers of one registry.
 
-    It stays with one server while that server answers, because in Consul a copy belongs to one agent.
+    It keeps using the same server until that server fails, because Consul can renew an instance only through the agent
+    with which the instance was registered.
     """
 
     def __init__(self, servers: Sequence[Server], tls: CurrentContext | None) -> None:

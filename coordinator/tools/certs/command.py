@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 EXIT_USAGE = 2
 DAYS_MAX = 36_500
 COMMON_NAME_BYTES_MAX = 64
-"""The limit comes from RFC 5280, appendix A.1."""
+"""The maximum size of a certificate's common name (RFC 5280, appendix A.1)."""
 
 
 class Verbs(click.Group):
@@ -184,7 +184,8 @@ def service_command(
 def show_command(paths: tuple[Path, ...]) -> None:
     """Shows the kind, name, hosts and expiry date of certificates.
 
-    For a folder, the command shows each certificate that has its key file next to it, including in direct subfolders.
+    For a folder, the command searches the folder and its direct subfolders. It shows only the certificates that have a
+    key file of the same name.
     """
     from coordinator.tools.certs.authority import now
 
@@ -269,7 +270,8 @@ def _describe(file: Path) -> Described:
     multiple=True,
     metavar="HEX",
     callback=_serial_numbers,
-    help="Serial number of a certificate whose file is lost, as openssl prints it.",
+    help="Revoke the certificate with this serial number, in hexadecimal as openssl prints it. Use this option if "
+    "the certificate's file is lost.",
 )
 def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[int, ...]) -> None:
     """Revokes the certificate in each FILE by adding it to a certificate revocation list (CRL).
@@ -294,11 +296,13 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
     "--context",
     default="",
     metavar="NAME|DIR/",
-    help="The `coordctl` context of the cluster whose progress is checked.  [default: the context that `coordinator "
-    "init` created in DIR, or else the cluster that `coordctl` uses]",
+    help="The `coordctl` context with which to ask the cluster whether all members use the files from the previous "
+    "step.  [default: the context that `coordinator init` created in DIR, or else the cluster that `coordctl` uses]",
 )
 @click.option(
-    "--force", is_flag=True, help="Don't ask the cluster whether the previous step is complete."
+    "--force",
+    is_flag=True,
+    help="Run the step without checking that all members use the files from the previous step.",
 )
 @_validity(CERTIFICATE_DAYS)
 def replace_command(folder: Path, step: str, context: str, force: bool, days: int) -> None:

@@ -20,7 +20,8 @@ def vitals_of_members(context: str) -> dict[str, Vitals]:
     endpoints = Endpoints(context, f"correct --context, {ANYWAY}")
     cluster = examination_in(endpoints.ask("Examine", cluster_pb2.ExamineRequest()))
     found = {}
-    # Check the answering node first: if it runs an older release, it omits the CAs of all other members too.
+    # Check the node that answered the request first. If it runs an older release, its answer lacks the CAs of all
+    # members, and the error must name this node as the cause.
     for each in sorted(cluster.members, key=lambda each: each.name != cluster.node):
         if each.vitals is None:
             raise ConfigError(f"{each.name} does not answer: bring it back first, {ANYWAY}")

@@ -1,7 +1,7 @@
 """Replaces the CA of a folder of certificates, in three steps. Each step may be repeated, even after a crash.
 
-The files beside `ca.key` record the progress: `ca-next.key` exists from the step `trust` until `switch`, and
-`ca-previous.pem` from `switch` until `finish`. All functions raise ConfigError.
+The files beside `ca.key` show which steps have been done: `ca-next.key` exists from the step `trust` until `switch`,
+and `ca-previous.pem` from `switch` until `finish`. All functions raise ConfigError.
 """
 
 from __future__ import annotations
@@ -122,7 +122,10 @@ class Replacement:
         return [file for file in found if authority in _certificates(file)]
 
     def _chain(self) -> list[x509.Certificate]:
-        """Returns the signing CA and its issuers from `ca.pem`. Trusting those issuers implies trusting the CA."""
+        """Returns the signing CA, followed by the CAs above it in `ca.pem`.
+
+        The CAs above it must be removed with it, because a node that trusts them still trusts the signing CA.
+        """
         chain, others = [self._signing], _certificates(self._own.certificate)
         for link in chain:
             chain += [each for each in others if each not in chain and is_signed_by(link, each)]

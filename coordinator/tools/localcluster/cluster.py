@@ -138,7 +138,8 @@ class LocalCluster:
             require_free_ports([node])
             if known is None:
                 self.folder.nodes.append(node)
-            # Delete the node's data. Its log stays, and so do subfolders, into which a recovery moves old files.
+            # Delete the node's data. Keep its log file. Also keep subfolders, because they hold the old files that a
+            # recovery has set aside.
             for path in Path(node.data_dir).glob("*"):
                 if path != node.log and not path.is_dir():
                     path.unlink()
@@ -198,7 +199,7 @@ class LocalCluster:
         return Probe(certificates.client_tls(self.folder.path) if tls else None)
 
     def wait_leader(self, between: Callable[[], None] = lambda: None) -> str:
-        """Returns the leader's name once every running node knows it. Calls `between` between two checks."""
+        """Returns the leader's name once every running node knows it. Calls `between` before each poll of the nodes."""
         deadline = time.monotonic() + READY_TIMEOUT_S
         with self.probe() as probe:
             while True:

@@ -89,7 +89,7 @@ def cluster() -> None:
     "--base-port",
     type=int,
     metavar="PORT",
-    help="Client port of the first node. It increases by 10 for each further node.  "
+    help="Client port of the first node. Each further node uses the previous port plus 10.  "
     f"[default: {BASE_PORT_DEFAULT}]",
 )
 @click.option(
@@ -112,7 +112,8 @@ def start_command(
 ) -> None:
     """Starts all nodes. Shows their warnings and errors until Ctrl-C, which stops the nodes.
 
-    `logs` prints the whole log of a node. If $COORDINATOR_LOG_LEVEL is set, `start` shows every log line as well.
+    To make `start` show all log lines, not only warnings and errors, set $COORDINATOR_LOG_LEVEL. The command `logs`
+    prints the whole log of one node.
     """
     interruptions = Interruptions()
     try:

@@ -1,7 +1,7 @@
 """Starts, finds, signals and ends the processes of nodes.
 
-The system reuses pids. So each pid is stored together with the start time of its process, and only counts as the same
-process if both match.
+The system reuses pids. So each pid is stored together with the start time of its process. A running process counts as
+the stored one only if both its pid and its start time match.
 
 Without /proc, as on macOS, the start time comes from `ps`, whose output changes with the time zone and the language. So
 on such systems, a process also counts as the same if its command line contains the cluster's token.
@@ -149,7 +149,8 @@ def _ps(pid: int, column: str) -> str:
     command = ["ps", "-ww", "-o", f"{column}=", "-p", str(pid)]
     for _ in range(PS_ATTEMPTS):
         try:
-            # A new session shields `ps` from Ctrl-C. If Ctrl-C kills `ps` before that session begins, the loop retries.
+            # Run `ps` in a new session, so that Ctrl-C does not reach it. Ctrl-C can still kill it in the moment before
+            # it enters that session; the loop then runs it again.
             done = subprocess.run(
                 command, capture_output=True, errors="replace", check=False, start_new_session=True
             )

@@ -60,7 +60,10 @@ class Node:
     http: str
     data_dir: str
     gateways: dict[str, str] = field(default_factory=dict)
-    """The gateways' addresses, keyed like `PORTS`. A node has only the gateways that existed when it was created."""
+    """The gateways' addresses, keyed like `PORTS`.
+
+    A node that an older release created has no address for gateways that were added since.
+    """
 
     @classmethod
     def from_entry(

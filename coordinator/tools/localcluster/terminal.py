@@ -144,11 +144,12 @@ def command(name: str, module: str) -> str:
     if sys.prefix == sys.base_prefix and shutil.which(name):
         return name
     if not installed.exists():
-        # The server and client packages share coordctl, so uninstalling either removes it; see docs/start/install.md.
+        # Run the module instead. The script coordctl can be missing because both the server and the client package
+        # install it, and uninstalling either one removes it; see docs/start/install.md.
         return f"{shlex.quote(shorten(Path(sys.executable)))} -m {module}"
     found = Path(shutil.which(name) or installed)
-    # Another terminal may not have this virtual environment on its PATH. So the bare name is safe only if PATH finds
-    # the command through a link from another folder.
+    # Another terminal may not have this virtual environment on its PATH. So show the command's path, unless PATH leads
+    # to the command through a link outside the virtual environment.
     linked = found != installed and found.samefile(installed)
     return name if linked else shlex.quote(shorten(installed))
 

@@ -75,7 +75,8 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
             click.option(
                 "--once",
                 is_flag=True,
-                help="Copy once, compare and exit, instead of following later changes.",
+                help="Copy the data once, compare source and target, and exit. Without this option, the command "
+                "keeps copying later changes.",
             ),
             click.option(
                 "--overwrite",
@@ -88,8 +89,8 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
                 type=click.IntRange(min=0),
                 default=0,
                 metavar="COUNT",
-                help="Allow deleting up to COUNT items in the target that the source lacks. Without this option, a "
-                "mass deletion needs a confirmation, because it suggests a wrong or empty source.",
+                help="Allow deleting up to COUNT items in the target that the source lacks. Without this option, the "
+                "command asks before it deletes many items, in case the source is empty or the wrong cluster.",
             ),
             click.option(
                 "--dry-run",
@@ -146,8 +147,8 @@ ZOOKEEPER = options(
         multiple=True,
         metavar="NAME:PASSWORD",
         envvar="ZOOKEEPER_DIGEST",
-        help="Digest credentials to which ZooKeeper's ACLs grant all permissions; may be repeated.  [default: "
-        "$ZOOKEEPER_DIGEST]",
+        help="User name and password for ZooKeeper's digest authentication. The znodes' ACLs must grant this user "
+        "all permissions. May be repeated.  [default: $ZOOKEEPER_DIGEST]",
     ),
 )
 CONSUL = options(
@@ -163,8 +164,8 @@ CONSUL = options(
         "--consul-token",
         default="",
         envvar="CONSUL_HTTP_TOKEN",
-        help="A Consul ACL token that may read all keys, nodes and services, and its own policies.  [default: "
-        "$CONSUL_HTTP_TOKEN]",
+        help="A Consul ACL token that may read all keys, nodes and services. It must also be able to read its own "
+        "policies, so that the command can verify these rights.  [default: $CONSUL_HTTP_TOKEN]",
     ),
     click.option(
         "--token-reads-all",

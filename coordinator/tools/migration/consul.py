@@ -1,6 +1,7 @@
 """Copies data between two systems that both speak Consul's API.
 
-Each round reads both sides, and writes the differences. Blocking queries tell when the next round is due.
+Each round reads both sides, and writes the differences. The next round begins when a blocking query (long poll) on the
+source returns.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ class Consuls:
                 self._instances.plan(survey)
             advance(len(survey.steps) - count)
         for step in survey.steps if survey.omissions else ():
-            # An item that ACLs hide looks deleted, so no deletion can be trusted.
+            # The read may be incomplete, and an item that ACLs hide looks as if it had been deleted. So treat every
+            # deletion as unexpected.
             step.expected = False
         return survey
 

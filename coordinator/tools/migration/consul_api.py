@@ -132,7 +132,8 @@ class Api:
             busy = method == "GET" or any(word in text.lower() for word in _BUSY)
             if not (status > 501 or (status in (429, 500) and busy)):
                 raise Rejected(f"{self.name} refuses {request}: {why}", status, text)
-        # An address that has never answered is more likely wrong than down, so don't ask for a retry.
+        # `Interrupted` makes the caller retry. Raise it only if this cluster has answered before, because otherwise the
+        # address is probably wrong.
         raise (Interrupted if self._reached else StoreError)(
             f"{self.name} fails at {request}: {why}"
         )
@@ -186,7 +187,8 @@ class Api:
         except Rejected as refusal:
             if refusal.status != 413:
                 raise
-            # The reply exceeds Coordinator's size limit and the API has no paging, so split by the key's next byte.
+            # The reply exceeds Coordinator's size limit, and the API has no paging. So read the keys in smaller parts:
+            # one request for each byte that can follow the prefix.
             yield from (self.optional(f"kv/{quote(prefix)}") if prefix else None) or ()
             for byte in range(256):
                 # Skip keys with a leading or doubled slash, which no URL path can address.

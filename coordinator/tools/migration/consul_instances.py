@@ -53,7 +53,10 @@ class _Change(NamedTuple):
     requests: list[tuple[str, dict[str, Any]]]
     """The path and body of each PUT request."""
     otherwise: dict[str, Any] | None = None
-    """The copy to deregister if `requests` are refused, because it would look healthier than its original."""
+    """The copy to deregister if `requests` are refused.
+
+    It is set if the original's health has become worse, because the outdated copy would then look too healthy.
+    """
 
 
 def _ill(entry: Entry) -> int:
@@ -63,8 +66,9 @@ def _ill(entry: Entry) -> int:
 
 
 def _node_name(name: str) -> str:
-    # Coordinator names the nodes of its own clients after their addresses, as in `ip-10-0-0-7`. Rename such a node, so
-    # that a copy never shares its node with a program that has moved to Coordinator.
+    # Coordinator names the nodes of its own clients after their addresses, as in `ip-10-0-0-7`. If a source node has
+    # such a name, add a suffix. Otherwise its copied instances could end up on the same node as a program that has
+    # already moved to Coordinator.
     return f"{name}-imported" if name.lower().startswith("ip-") else name
 
 
@@ -198,9 +202,9 @@ class Instances:
         old = None if copy is None else _registration(copy, original=False)
         action = action_for(exists=old is not None, equal=old == body)
         step = Step("instance", _label(place, entry), action)
-        # Use 0 instead of real content hashes, so that only the removal of a copy by another client is detected. Real
-        # hashes would report false edits, because writing another instance on the same node also changes the copy's
-        # content.
+        # The hashes serve to detect that another client has changed or removed a copy. Use the constant 0, so that only
+        # removals are detected. A real hash would raise false alarms: a copy includes its node's fields, which change
+        # when this command writes another instance on that node.
         step.hashes = 0, None if copy is None else 0
         if (entry["Service"].get("Connect") or {}).get("Native"):
             step.loss = "not as a member of the service mesh"
@@ -209,7 +213,8 @@ class Instances:
         outputs = {_check_id(c["CheckID"]): c.get("Output") or "" for c in entry["Checks"] or ()}
         for check in body["Checks"]:
             check["Output"] = outputs[check["CheckID"]]
-        # Deregister obsolete checks last, or the copy could be passing for a moment.
+        # Register the new checks before removing obsolete ones. In the opposite order, an unhealthy copy could briefly
+        # have no failing check, and appear healthy.
         requests = [("catalog/register", body)] + [
             ("catalog/deregister", {"Node": place[0], "CheckID": check["CheckID"]})
             for check in (old["Checks"] if old else ())

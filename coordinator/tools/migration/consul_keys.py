@@ -124,7 +124,10 @@ class Keys:
             self._require_copy(first.content, refusal)
 
     def _require_copy(self, op: dict[str, Any], otherwise: Refused) -> None:
-        """Raises Refused unless the key already has the value and flags of `op`, as after a write with a lost reply."""
+        """Raises Refused unless the key in the target already has the value and flags of `op`.
+
+        The key can already have them if an earlier attempt to write it succeeded, but the reply was lost.
+        """
         found = self._target.optional(f"kv/{quote(op['Key'])}")
         if not found:
             raise otherwise
@@ -132,7 +135,10 @@ class Keys:
             raise taken(self._target.name)
 
     def _try_out(self, steps: Sequence[Step]) -> None:
-        """Lets the target check names and permissions, in a transaction that its last operation rolls back."""
+        """Lets the target validate key names and permissions without changing anything.
+
+        The writes are sent in a transaction whose last operation always fails, so the target rolls them back.
+        """
         ops = [step.content | {"Value": ""} for step in steps]
         ops.append({"Verb": "check-index", "Key": ops[0]["Key"], "Index": NEVER})
         try:

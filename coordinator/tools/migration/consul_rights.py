@@ -1,7 +1,7 @@
 """Finds out whether a Consul token may read all the data that is to be copied.
 
-Consul omits from its listings the entries that a token may not read, and often does not say so. So the token's rules
-must prove that nothing can be hidden.
+Consul omits from its listings the entries that a token may not read, and often does not say so. So this module reads
+the token's ACL rules, and verifies that they allow reading everything.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ def _rules_of_token(api: Api, token: dict[str, Any]) -> list[Rule]:
     links = list(token.get("Policies") or ())
     for role in token.get("Roles") or ():
         links += _read(api, "role", role["ID"]).get("Policies") or ()
-    # A legacy token's rules treat every name as a prefix. They are not parsed, so any `deny` counts as a possible gap.
+    # A legacy token has its rules in an older syntax, which is not parsed here. If they contain the word `deny`, assume
+    # that they may hide data.
     rules = [UNKNOWN] * ("deny" in (token.get("Rules") or ""))
     for id in {link["ID"] for link in links}:
         if id == MANAGEMENT:
@@ -94,7 +95,8 @@ def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Ite
     except Rejected as refusal:
         if not (vouched or refusal.status == ACLS_OFF or _is_older_and_open(api, refusal.status)):
             yield f"{api.name} has ACLs, and does not show what they hide from this caller: {advice}"
-    # The servers may enforce ACLs that the agent doesn't know of, so look for a service that always exists.
+    # The servers may enforce ACLs even if the agent reports that ACLs are off. The service `consul` always exists, so
+    # if it is not listed, ACLs are hiding data.
     if (services or not (token or vouched)) and SERVERS not in api.services([]):
         yield f"{api.name} does not list the service {SERVERS!r}, so its ACLs hide things: {advice}"
 
@@ -111,5 +113,6 @@ def _is_older_and_open(api: Api, status: int) -> bool:
             # This is Coordinator 0.2.0, which lists tokens only for callers with full permissions.
             return api.optional("acl/tokens") is not None
         return status == NOT_FOUND and refusal.status in (ACLS_OFF, NOT_FOUND)
-    # `acl/list` succeeds only for a management token. A 404 from the newer endpoints indicates Consul before 1.4.
+    # `acl/list` succeeds only for a management token. Such a token can read everything. If the request for the rules
+    # got a 404, the server is a Consul before 1.4, which lacks that endpoint.
     return status == NOT_FOUND

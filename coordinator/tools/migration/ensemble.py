@@ -120,7 +120,10 @@ class Ensemble:
         return told
 
     def sync(self) -> None:
-        """Makes later reads see all earlier writes. Requests are answered in order, so there is no need to wait."""
+        """Makes later reads see all earlier writes.
+
+        The method does not wait for the reply, because the server handles a session's requests in order.
+        """
         self.client.sync_async("/")
 
     def read(

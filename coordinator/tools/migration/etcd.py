@@ -62,8 +62,9 @@ def _put(kv: Key, old: Key | None) -> Step:
     step = Step("key", _label(kv.key), action_for(exists=old is not None, equal=equal))
     if not kv.lease:
         step.hashes = hash(kv.value), None if old is None else hash(old.value)
-    # A key with a lease is written even if the target already has an identical copy. An earlier run has copied its
-    # lease, and that copy may expire, deleting the key, before this run takes the lease over.
+    # A key with a lease is written even if the target already has an identical copy. That copy is attached to a lease
+    # that an earlier run of this command granted. The lease may expire before this run starts to renew it, and the key
+    # would then be deleted.
     if not equal or kv.lease:
         put = kv_pb2.PutRequest(key=kv.key, value=kv.value, lease=kv.lease)
         step.content = kv_pb2.RequestOp(request_put=put)
@@ -254,14 +255,18 @@ class Stores:
             if self._found(new[0].key) is None:
                 # The key and value may still fit into a request without a condition.
                 return self._target.write(ops)
-        # The key exists, but an earlier attempt whose reply was lost may have written it, so compare the content.
+        # The key already exists in the target. This command may have written it itself, in an attempt whose reply was
+        # lost. So report a conflict only if the content differs.
         found = self._found(new[0].key) if len(steps) == 1 else None
         if found is None or (found.value, found.lease) != (new[0].value, new[0].lease):
             raise taken(self.target)
         return None
 
     def _needs(self, put: kv_pb2.PutRequest) -> dict[str, int]:
-        """Probes whether a put exceeds the key size limit or the request size limit; both give the same error."""
+        """Returns the target's size settings that are too small for a put, each with the value that it needs.
+
+        The limits on key size and on request size give the same error, so a trial request tests each of them.
+        """
         needs = {}
         for setting, least, probe in (
             ("key_size_bytes_max", len(put.key), kv_pb2.PutRequest(key=put.key)),

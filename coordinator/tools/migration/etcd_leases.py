@@ -26,8 +26,9 @@ class _Copy(NamedTuple):
 class Leases:
     """Grants the source's leases in the target, and renews them in a thread until `close`.
 
-    A renewal resets a copied lease to its full TTL, which may exceed the original's remaining time. So a copy is
-    renewed only if it would expire before its original, or within `MARGIN_S`.
+    A renewal resets a copied lease to its full TTL, which may exceed the original's remaining time. To keep a copy from
+    outliving its original for long, it is renewed in only two cases: if it would expire before its original, or if it
+    has less than `MARGIN_S` left.
     """
 
     def __init__(self, source: Store, target: Store) -> None:
@@ -61,7 +62,8 @@ class Leases:
     def grant(self, lease: int) -> None:
         """Grants a lease in the target, with the TTL that remains in the source.
 
-        An expired lease is granted too, because its keys would never be deleted if they were copied without a lease.
+        A lease that has expired in the source is granted too, with the minimum TTL. Otherwise its keys would have to be
+        copied without a lease, and would never expire.
         """
         if lease and lease not in self._copies:
             ttl_s, began = max(self._source.remaining_ttl(lease), TTL_S_MIN), time.monotonic()

@@ -193,7 +193,8 @@ class Store:
         request = kv_pb2.RangeRequest(key=start, range_end=end, count_only=True)
         revision: int = self._call("KV/Range", request).header.revision
         if revision < known:
-            # The cluster id can't reveal this, because an etcd that is recreated with the same settings keeps its id.
+            # A lower revision means that the store was recreated or restored. Comparing cluster ids would miss that,
+            # because an etcd that is recreated with the same settings gets the same id.
             raise Replaced(
                 f"{self.name} was at revision {known} and is at {revision}: it was created again or restored. "
                 "Check its keys; --overwrite copies all of them again"
@@ -297,7 +298,8 @@ class Store:
             for response in call:
                 self._check(response.header)
                 if response.created and response.header.revision < revision - 1:
-                    # Either this member lags, or the store was restored; `revision` raises in the second case.
+                    # This member reports an older revision than was seen before. Either it lags behind, or the store
+                    # was restored. `self.revision` raises Replaced if the store was restored.
                     self.revision(start, end)
                 if response.canceled:
                     why = response.cancel_reason or "its history was compacted"

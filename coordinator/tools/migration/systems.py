@@ -54,9 +54,12 @@ class Step:
     loss: str = ""
     """A description of the data that the copy will lack; empty if the copy is complete."""
     expected: bool = False
-    """Whether this step mirrors a deletion that was observed in the source. Other deletions may be held back."""
+    """Whether this step deletes an item whose deletion in the source this run has observed.
+
+    Other deletions are based only on the item's absence from the source, so they may need the user's confirmation.
+    """
     if_absent: bool = False
-    """Whether the write must fail if the key has been created in the target since the survey."""
+    """Whether the write must fail if the key has been created in the target since this step was planned."""
     hashes: tuple[int, int | None] | None = None
     """The hashes of the item's content in the source and in the target, which reveal edits by other clients.
 
@@ -151,7 +154,11 @@ class Systems(Protocol):
         ...
 
     def views(self) -> Iterator[View | Unseen]:
-        """Rereads both sides for comparison. It skips the conversions of `survey`, to reveal any data they lose."""
+        """Reads both sides again, for the final comparison.
+
+        Items are not converted for copying, as they are in `survey`. So data that the conversion loses shows up as a
+        difference.
+        """
         ...
 
 

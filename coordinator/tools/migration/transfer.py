@@ -113,7 +113,10 @@ class Transfer:
         self._own: set[str] = set()
         """The names of the target's items that this run may change and delete even without `overwrite`."""
         self._unconfirmed: set[str] = set()
-        """The items in `_own` whose first write is unconfirmed. Another client may have created them instead."""
+        """The items in `_own` that this run has tried to create, without having received a reply.
+
+        If such an item exists in the target, another client may have created it.
+        """
         self._copied: dict[str, int] = {}
         """The content hash of each item that this run is known to have stored in the target, by item name."""
         self._followed = self._deleted = 0
@@ -217,7 +220,8 @@ class Transfer:
                 if step.action is not Action.KEEP:
                     self._own.discard(name)
             if step.action is Action.COPY and step.refusal is None:
-                # Record the ownership before the write, because an interrupted write may still be applied.
+                # Count the item as this run's own before writing it, because the write may take effect even if its
+                # reply is lost.
                 self._own.add(name)
                 if step.kind == "key":
                     step.if_absent = True

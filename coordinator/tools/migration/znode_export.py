@@ -13,7 +13,10 @@ from coordinator.tools.migration.systems import Refused, Step
 from coordinator.tools.migration.znodes import created_below
 
 SEQUENCE_GAP_MAX = 1_000_000
-"""The maximum increase of a znode's sequence number. Each increment requires creating and deleting a child."""
+"""The most by which an export raises the counter that numbers a znode's sequential children.
+
+Clients can't set this counter, so each increment requires creating and deleting a child.
+"""
 MULTI_SIZE_BYTES_MAX = 256 * 1024
 OVERHEAD_BYTES = 64
 """The estimated size of a request or operation, excluding its path, its data and the ids in its ACL."""

@@ -1,8 +1,8 @@
 """Copies znodes between two systems that both speak ZooKeeper's protocol.
 
 ZooKeeper offers clients no snapshots, and its events only name a path. So each znode is read on both sides, and written
-if it differs. This step can be repeated in any order, which is enough to recover from a lost connection. A change of an
-ACL causes no event, so the versions of ACLs are polled.
+if it differs. Doing this twice for a znode, or in a different order, does no harm. So after a lost connection, all
+znodes are simply compared again. A change of an ACL causes no event, so the versions of ACLs are polled.
 
 All paths in this module are the target's paths, except in requests to the source.
 """
@@ -45,7 +45,8 @@ Found = Znode | Hidden | None
 def created_below(stat: Any) -> int:
     """Returns how many children a znode ever had, which is its next sequence number.
 
-    `cversion` counts creations and deletions, as a signed 32-bit integer.
+    `cversion` is the number of child creations plus deletions, as a signed 32-bit integer. `numChildren` is creations
+    minus deletions. So half their sum is the number of creations.
     """
     count: int = (stat.cversion + stat.numChildren) % (1 << 32) // 2
     return count
@@ -116,7 +117,8 @@ class Trees:
         self._changed: queue.Queue[str | Ensemble] = queue.Queue()
         """The paths that have changed in the source.
 
-        An `Ensemble` in the queue has lost its connection, and so possibly its watches or ephemeral znodes.
+        If a side loses its connection, its `Ensemble` is put into the queue, because that side may also have lost its
+        watches or ephemeral znodes.
         """
         self._watch = self._notice if follows else None
         self._known: set[str] = set()
@@ -133,8 +135,8 @@ class Trees:
             self._changed.put(_moved(event.path, self._source_root, self._root))
 
     def _kind(self, path: str) -> str:
-        # The root always exists, so it gets its own kind. If it counted as a znode, `mass_deletion` would never see a
-        # source as empty.
+        # Count the root separately from other znodes. It exists even in an empty source, so `mass_deletion` could
+        # otherwise never detect that the source has no znodes.
         return "root" if path == self._root and "/" in (path, self._source_root) else "znode"
 
     def _in_source(self, paths: Iterable[str]) -> list[str]:
@@ -274,8 +276,8 @@ class Trees:
                 self._acl_versions.pop(path, None)
                 if not isinstance(found, Znode):
                     continue
-                # Deleting one of this run's ephemeral copies is always expected, because the original may have expired
-                # unnoticed while the connection was lost.
+                # An ephemeral copy that this run created may always be deleted without confirmation. Its original may
+                # have expired while the connection was lost, so that no deletion was observed.
                 step.expected |= found.stat.ephemeralOwner == self._target.session
             if step.refusal is not None and found is None:
                 absent.add(path)
@@ -326,7 +328,8 @@ class Trees:
                 continue
             one, other = self._fields(path, wanted), self._fields(path, found)
             if wanted and found and one and other:
-                # If `/` is mapped to or from another path, child counts differ, because only `/` contains `BUILT_IN`.
+                # Don't compare child counts if the subtree's root is `/` on only one side, because only `/` has the
+                # extra child `BUILT_IN`.
                 uneven = self._kind(path) == "root" and self._source_root != self._root
                 if uneven or self._is_shared(wanted, found):
                     for fields in (one, other):

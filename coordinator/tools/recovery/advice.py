@@ -41,8 +41,8 @@ def advised(
 def about_damage(data_dir: Path, backup_dir: str = "") -> str:
     """Returns the advice for a damaged data folder.
 
-    For a cluster's only member, the advice is a full recovery plan. Otherwise it says how to repair the member, and
-    which command compares all copies if that is not possible.
+    For a cluster's only member, the advice is a full recovery plan. For other members, it says how to repair the
+    member. In case that is impossible, it also names the command that compares all data folders and backups.
     """
     keep = f"Keep {data_dir}: it may be the last copy of some writes, and don't put an older copy in its place."
     folder = shlex.quote(str(data_dir))

@@ -93,7 +93,8 @@ def _missing_voters(settings: Settings, last: MemberSet) -> str:
     named = {each.name for each in settings.first_members}
     missing = [each for each in last.members if each.voter and each.name not in named]
     lacks_founder = any(each.id == member_id(settings.cluster_token, each.name) for each in missing)
-    # A founding member's setting once named all founders, so it can lack a founder only if someone has edited it.
+    # On a founding member, the setting originally named all founding members. If one of them is missing now, the
+    # operator has removed it on purpose.
     deliberate = lacks_founder and not settings.join_addresses
     if missing and not deliberate:
         return f"the setting `cluster` lacks {', '.join(each.name for each in missing)}"
@@ -104,8 +105,9 @@ def _extra_members(settings: Settings, last: MemberSet) -> str:
     """Describes the non-members in the setting `cluster`. Returns "" if it has none, or has them on purpose."""
     named = {each.name for each in settings.first_members}
     extra = sorted(named - {each.name for each in last.members})
-    # Only the ids of removed members are stored, and only a founding member's id can be computed from its name. If no
-    # id matches, assume that the extra names were removed, provided that enough members have been removed.
+    # Find out whether the extra names belong to removed members. The cluster stores only the ids of removed members,
+    # and an id can be computed from a name only for founding members. If no id matches, the names may belong to members
+    # that joined later. Assume so if the cluster has removed at least that many members.
     removed = [each for each in extra if member_id(settings.cluster_token, each) in last.removed]
     if not removed and len(extra) <= len(last.removed):
         removed = extra

@@ -44,10 +44,10 @@ REVISION_BUMP = click.option(
     type=click.IntRange(1, 8 * 10**15),
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
-    help="Number to add to the revision. It should exceed the number of lost writes, so that no revision is reused. "
-    "The first leader then raises the revision further, based on the current time. If the data comes from a cluster "
-    "that was itself restored, the number is added only if it exceeds 10^11. With 10^14 or more, revisions have 16 "
-    "digits.",
+    help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that "
+    "no revision is used twice. The new cluster's first leader also raises the revision, based on the current time. "
+    "If the data comes from a cluster that was itself restored, numbers up to 10^11 are ignored. A number of 10^14 "
+    "or more leads to revisions with 16 digits.",
 )
 
 
@@ -101,8 +101,9 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
     Run it for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision; then start
-    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. If the setting
-    `cluster` comes from those sources, it is refused when the snapshot shows that its member list is outdated.
+    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. Without
+    --cluster, the members come from the setting `cluster`. The command then fails if the snapshot shows that this
+    setting is out of date.
     """
     # `serve` checks whether the node may listen on its addresses; this command does not listen.
     flags["insecure"] = True
@@ -110,8 +111,9 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         # `join` and `cluster` exclude each other, and this node does not join.
         flags |= {"join": "", "rejoin": False}
     settings = load(flags, file=file, sections=SECTIONS)
-    # A node with the default name and no settings file may be restored as a cluster of its own. This can't create
-    # several single-node clusters, because at most one node of a cluster has the default name.
+    # Skip the check of the member list for a node with the default name and no settings file, and restore it as a
+    # single-node cluster. This can't split a cluster into several single-node clusters, because only one of its nodes
+    # can have the default name.
     alone = (
         file is None and settings.name == Settings.name and not (settings.cluster or settings.join)
     )
@@ -190,8 +192,9 @@ def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning:
 def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) -> None:
     """Writes a backup from the readable parts of damaged data folders, and lists what is lost. No folder is changed.
 
-    Name the folders of all stopped members that you have, and the newest backup: each fills the gaps of the others.
-    Writes that were never committed are kept. If any data is lost, the command still writes the file, but exits with 1.
+    Pass all available data folders of stopped members, and the newest backup. Data that is unreadable in one of them is
+    taken from the others. Writes that were never committed are kept. If any data is lost, the command still writes the
+    file, but exits with 1.
     """
     found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)
     echo_lines(salvage_lines(found, output))

@@ -18,7 +18,8 @@ def only_in(own: StateMachine, other: StateMachine) -> str:
         written.difference_update(map(version_of, chain.from_iterable(theirs.keys_at_base())))
         for batch in theirs.batches():
             written.difference_update(version_of(each.kv) for each in batch.events if each.kv)
-        # A key that only `other` has counts as deleted in `own` if the same version appears in the history of `own`.
+        # If only `other` has a key, then either `own` deleted it or `other` wrote it after they diverged. Count it as
+        # deleted if the history of `own` contains the same version of the key.
         seen = chain(
             chain.from_iterable(mine.keys_at_base()),
             (each.kv for batch in mine.batches() for each in batch.events if each.kv),

@@ -1,6 +1,7 @@
 """Compares two copies of a cluster's data, to find out whether one copy's history continues the other's.
 
-Terms and indexes alone prove nothing: a member that was started from an old copy of its folder reuses both.
+A *copy* is a data folder or a backup. Equal Raft terms and log indexes don't prove a shared history. A member that was
+started from an outdated data folder uses the same terms and indexes again for different entries.
 """
 
 from __future__ import annotations
@@ -104,7 +105,8 @@ def conflict_of_logs(one: Remains, other: Remains) -> str:
     places = [a.index for a, b in pairwise(bounds) if a.contradicts(b)]
     for index in one.entries.keys() & other.entries.keys():
         a, b = one.entries[index], other.entries[index]
-        # Ignore no-ops (one byte long), because a journal may store a no-op in place of a snapshot's last entry.
+        # A difference proves nothing if one entry is a no-op (one byte long). A journal may store a no-op as a
+        # placeholder for the last entry that a snapshot covers.
         if a.term == b.term and a != b and min(len(a.content), len(b.content)) > 1:
             places.append(index)
     for marked, copy in ((one, other), (other, one)):
@@ -132,9 +134,10 @@ def _share_entry(later: Remains, earlier: Remains) -> bool:
 
 
 def _share_leader(later: Remains, earlier: Remains) -> bool:
-    """Returns whether the same leader wrote the last committed term of `earlier` in both copies.
+    """Returns whether both copies got their entries of one term from the same leader.
 
-    `later` must also have at least as many entries of that term.
+    The term in question is that of the last committed entry of `earlier`. `later` must also have at least as many
+    entries of that term as `earlier` has committed.
     """
     last = earlier.last_committed
     marks = (*earlier.log_checksums.values(), *later.log_checksums.values())
@@ -150,7 +153,9 @@ def _share_leader(later: Remains, earlier: Remains) -> bool:
         key=lambda each: each[1],
         default=(-1, 0),
     )
-    # Each term begins with a no-op. If the entry at `index` is that no-op, the previous term lasted up to it.
+    # `index` is the first known committed entry of `later` at or after `last`. If it has the term of `last`, then
+    # `later` has enough entries of that term. A newer term is accepted only if the entry is a no-op, which has no
+    # checksum. A no-op is the first entry of its term, so the preceding term ended directly before `index`.
     opening = later.fingerprint(index)
     return term == last.term or (opening is not None and opening.checksum is None)
 

@@ -1,8 +1,9 @@
 """Makes `serve --force-new-cluster` act only once on a machine, although the flag may stay in a unit file for years.
 
 Forcing a healthy member into a new cluster would split its cluster. So every start with the flag is recorded, and the
-flag has no effect once a record exists. One record is inside the data folder, which may be a mounted volume and so the
-only place that lasts. A second record is beside the folder, so that it survives if the folder is replaced.
+flag has no effect once a record exists. The record is a file inside the data folder, because that folder may be a
+mounted volume, and nothing outside it may survive a restart. A second record is beside the folder, so that it survives
+if the folder is replaced.
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ def force_once(settings: Settings) -> None:
         with contextlib.ExitStack() as stack:
             stack.callback(MemberFolder(folder).release)
             _write(inside)
-        # Write no record beside an empty folder: it may be the mount point of a volume that is not mounted yet, and
-        # whose data still needs the conversion.
+        # If the data folder is empty, write no record beside it. The volume with the data may just not be mounted yet,
+        # and the flag must still take effect once it is.
         if identity is not None:
             with contextlib.suppress(OSError):  # The parent folder need not be writable.
                 _write(beside)

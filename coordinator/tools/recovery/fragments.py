@@ -1,8 +1,9 @@
 """Joins the readable beginning of a damaged snapshot with an earlier state, and reports what the result lacks.
 
 A snapshot contains the keys of one revision in ascending order, then the later changes, then the accounts and the
-archive. So its beginning has either all keys as of some revision, or all keys up to some key. The beginning also shows
-which keys of that range were deleted.
+archive. If the damage comes after the keys, the readable beginning has all keys as of some revision. Otherwise it has
+all keys up to the last readable key. If a key of the earlier state is missing from the readable range, that key has
+been deleted.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ class Fragment:
         """A sort key that is higher for a fragment with newer or more complete data."""
         stamps = chain((kv.stamp for kv in kvs), (batch.stamp for batch in state.batches()))
         self.time_ms = max((each.time_ms for each in stamps if each), default=0)
-        """The time of the fragment's last change. It locates the fragment in the log, whose entries lack revisions."""
+        """The time of the fragment's last change.
+
+        Log entries have times but no revisions, so this time is used to find the entries that follow the fragment.
+        """
 
     def joined(self, earlier: StateMachine) -> tuple[StateMachine, list[str]]:
         """Returns the fragment's state, completed from `earlier`, and messages about lost data. Raises OSError."""

@@ -15,7 +15,7 @@ from coordinator.tools.recovery.remains import Remains, newest_members
 def histories(copies: Iterable[Remains], evidence: Evidence) -> list[History]:
     """Groups the copies that provably share a history, most recently written group first. Raises OSError.
 
-    A copy from before a fork is in the groups of both branches.
+    If two histories have diverged, a copy that was made before they diverged is in both groups.
     """
     groups: list[list[Remains]] = []
     for copy in sorted(
@@ -83,7 +83,10 @@ class History:
         return newest_members(self.snapshots, self.entries) or next(first, None)
 
     def may_be_replaced(self, index: int) -> bool:
-        """Returns whether an entry is the last of its term, with no proof that the next leader kept it."""
+        """Returns whether a later leader may have overwritten the entry at `index`.
+
+        That is assumed for the last entry of a term, unless a data folder proves that the next leader kept it.
+        """
         entry, following = self.entries[index], self.entries.get(index + 1)
         if following is None or following.term == entry.term:
             return False

@@ -25,8 +25,8 @@ def newest_backups(copy: Remains, backup_dir: str) -> list[Remains]:
     by_cluster: dict[str, list[tuple[int, Path]]] = {}
     with contextlib.suppress(OSError):
         files = Path(backup_dir).glob("*-*-r*.snapshot") if backup_dir else ()
-        # File names begin with the time. Sort newest first, so that a copy that has lost its cluster id is matched with
-        # a backup of the latest cluster.
+        # File names begin with the time, so this order is newest first. If `copy` has lost its cluster id, backups of
+        # several clusters may match it, and the most recent cluster should be chosen.
         for file in sorted(files, reverse=True):
             _, cluster, revision = file.stem.rsplit("-", 2)
             if revision[1:].isdecimal():
@@ -85,10 +85,12 @@ def _newer_writes(own: Remains, history: History) -> str:
         return ""
     kept = best_state(History([own])).machine.revision
     best = best_state(History([own, *newer]))
-    # Don't warn if the newer copies add no revision. Revisions can only be compared if no entries were lost.
+    # Don't warn if the newer copies add no revision. But if log entries were lost, the revision may be too low, so warn
+    # in that case.
     if best.machine.revision <= kept and not best.losses:
         return ""
-    # Suggest `own` only if it is a backup: a data folder will belong to the new cluster after the conversion.
+    # Include `own` in the suggested command only if it is a backup. A data folder is about to be converted to the new
+    # cluster, and can then no longer be compared with the old cluster's copies.
     paths = shlex.join(str(each.path) for each in (*newer, *[own] * own.is_backup))
     if len(newer) == 1 and not own.is_backup:
         paths = f"--plan {paths}"

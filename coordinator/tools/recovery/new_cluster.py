@@ -101,8 +101,8 @@ def restore(
         peers = tuple(
             Peer(_derived("member", str(seed), m.name), m.name, m.peer_address) for m in cluster
         )
-        # Earlier releases restore a different state from the same file. Derive a different cluster key than they do, so
-        # that members restored by different releases don't form one cluster.
+        # The text below makes the cluster key differ from the key that earlier releases derive. Those releases restore
+        # a different state from the same file, so their members must not form a cluster with this member.
         key = _derived("key of a cluster with short revisions", str(seed))
         identity = _identity(key, name, peers, "restored")
         description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)

@@ -174,7 +174,8 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         )
     }
     voters = [each for each in usable if each.voter]
-    # Prefer intact members: a member whose journal was cut short may be unable to vote after its machine reboots.
+    # Prefer members with intact folders. A member that has lost the end of its journal may be unable to vote after its
+    # machine reboots.
     voters.sort(
         key=lambda each: (not _has_all(usable[each], best), usable[each].condition != "intact")
     )
@@ -184,8 +185,8 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
     majority = len(members.voters) // 2 + 1
     if len(voters) < majority:
         return
-    # Start only a bare majority at first. An election then needs the vote of the member that has all entries, so no
-    # outdated member can win.
+    # At first, start just enough members for a majority, including one that has all entries. A candidate then needs
+    # that member's vote, which it gets only if it has all entries too.
     first = voters[:majority]
     yield _start({each: usable[each].path for each in first})
     if rest := {each: folder.path for each, folder in usable.items() if each not in first}:
@@ -267,8 +268,8 @@ def _join(history: History, member: Member, *change: str) -> Iterator[str]:
     if member.voter:
         how = f", and {as_voter}"
     elif history.member_set and history.member_set.removed:
-        # A replacement removes a member and adds a learner. The log does not record that the two belong together, so
-        # describe both possibilities.
+        # This learner may be replacing a removed voter, or may be meant to stay a learner. The log does not record
+        # which, so give instructions for both cases.
         how = (
             f", and {as_voter}, which makes it a voter, as at the end of a replacement. If it is to stay a learner, "
             f"start it {as_learner} instead"

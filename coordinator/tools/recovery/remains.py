@@ -113,7 +113,10 @@ class Remains:
         self.entries: dict[int, Entry] = {}
         """The log entries by index, in ascending order, with gaps where the journal is damaged."""
         self.unverified: set[int] = set()
-        """The indexes of the entries that a lost part of the journal may have replaced."""
+        """The indexes of entries that may be outdated.
+
+        A later part of the journal is unreadable, and it may have overwritten these entries.
+        """
         self.commit_index = 0
         self.end = (0, 0)
         """The term and index that the journal is known to have reached."""
@@ -240,7 +243,10 @@ class Remains:
         return "intact" if recovery.lost is None or sole_voter else "cut short"
 
     def may_have_led_alone(self, voters: frozenset[int]) -> bool:
-        """Returns whether this folder may have lost the removal of one of `voters`, which made it the only voter."""
+        """Returns whether this folder's member may have become the only voter, in log entries that are now lost.
+
+        That is possible if the folder is not intact, and records that its member removed one of `voters`.
+        """
         return bool(removed_partners_in(self._disk) & voters) and self.condition != "intact"
 
     def admits(self, candidate: int, position: tuple[int, int]) -> bool:
@@ -274,7 +280,8 @@ class Remains:
         self.snapshots = list(map(self._snapshot, SnapshotStore(disk).names()))
         owner, members = self.identity, self.member_set
         if owner and members and is_alone(owner.member_id, members, self.met):
-            # An entry on the disk of the only voter is committed, whether or not the journal has noted that.
+            # A sole voter is a majority by itself. So all entries on its disk are committed, even if the journal
+            # records a lower commit index.
             self.commit_index = max([self.commit_index, *self.entries])
         marks = LogChecksums()
         marks.load(disk, self.folder_id)

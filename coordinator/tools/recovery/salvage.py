@@ -48,7 +48,10 @@ class Salvaged:
     """The members whose data was not read."""
     applied: int = 0
     failed: int = 0
-    """`applied` counts the commands that were replayed after a loss, and `failed` counts how many of them failed."""
+    """`applied` counts the commands that were replayed although earlier data was lost.
+
+    `failed` counts how many of those commands failed.
+    """
 
     @property
     def position(self) -> tuple[int, int]:
@@ -95,7 +98,8 @@ def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
             f"{found.applied:,} later commands were applied without what is lost, so their revisions and the results "
             f"of their conditions may differ; {found.failed:,} of them failed"
         )
-    # Compare terms before indexes: the tail of a longer log from an earlier term was overwritten, so it is not lost.
+    # Find out how far the log is known to have reached. The highest term decides, not the highest index. A longer log
+    # from an earlier term ends in entries that a later leader overwrote, and these don't count as lost.
     term, index = max(max(each.end for each in history.copies), found.position)
     end = max([index, *history.entries, *(each.index for each in history.snapshots)])
     if end > found.index:
@@ -134,7 +138,10 @@ def _without_conflict(copies: list[Remains]) -> list[History]:
 
 
 def _fragments(history: History, start: int) -> list[Fragment]:
-    """Returns the damaged snapshots that cover entries which are lost after `start`, oldest state first."""
+    """Returns the readable parts of damaged snapshots that can make up for lost log entries, oldest state first.
+
+    Only entries after the index `start` are considered.
+    """
     gap, fragments = start + 1, []
     while gap in history.entries and not history.may_be_replaced(gap):
         gap += 1
@@ -165,7 +172,8 @@ def _join_fragments(found: Salvaged, history: History) -> bool:
     for number, fragment in enumerate(fragments):
         place = min(each.snapshot.index for each in fragments[number:])
         if fragment.lacks_changes:
-            # The fragment may hold only part of an entry with the same timestamp, so that entry is applied again.
+            # Resume the log at the first entry that is not older than the fragment's last change. An entry with exactly
+            # that time is applied again, because the fragment may have only some of its changes.
             later = (
                 index - 1
                 for index, entry in history.entries.items()
@@ -253,7 +261,8 @@ def _write(found: Salvaged, history: History, member_set: MemberSet, output: Pat
     with TemporaryDirectory(dir=output.parent, prefix=".salvage-") as folder:
         store = SnapshotStore(LocalDisk(Path(folder)))
         description = Description(found.index, found.term, member_set)
-        # Omit the log checksums after a loss, because the state then differs from the result of that log.
+        # Log checksums identify the log that produced a snapshot. Omit them if data was lost, because the salvaged
+        # state is then not the state that this log produced.
         marks = (
             []
             if found.losses

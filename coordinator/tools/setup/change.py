@@ -179,7 +179,8 @@ def before_start(folder: Path) -> bytes:
 def settle(folder: Path, systemctl: Systemctl, *, starting: bool = False) -> None:
     """Completes or undoes the stored plan, if there is one. It is safe to interrupt and repeat this function.
 
-    `starting` means that the unit is calling as it starts, so the service must not be stopped or started.
+    `starting` is true if systemd runs this function just before it starts the node. The function must then neither stop
+    nor start the service.
     """
     try:
         noted = json.loads((folder / PLAN).read_bytes())
@@ -297,7 +298,8 @@ def _watched(folder: Path, lock: int) -> Iterator[None]:
         start_new_session=True,
     ) as watcher:
         assert watcher.stdin is not None
-        # Child processes inherit the pipe, so the watcher also waits for a `systemctl` that outlives this command.
+        # The watcher acts once every holder of this pipe has exited. Let child processes inherit the pipe, so that the
+        # watcher also waits for a `systemctl` that outlives this command.
         os.set_inheritable(watcher.stdin.fileno(), True)
         try:
             yield

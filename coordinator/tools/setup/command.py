@@ -80,9 +80,10 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
 def setup() -> None:
     """Adds and removes members of a running cluster that `coordinator init` created.
 
-    Each command connects to the cluster with the administrator's certificate, makes its change, and writes the member
-    list into all settings files and contexts in the setup folder. It then prints the commands that install the result
-    on the machines. A command may be repeated, even after an interruption.
+    Each command connects to the cluster with the administrator's certificate, and makes its change. It writes the new
+    member list into all settings files and `coordctl` contexts in the folder that `coordinator init` wrote. It then
+    prints the commands that install the changed files on the machines. A command may be repeated, even after an
+    interruption.
     """
 
 
@@ -90,7 +91,10 @@ def setup() -> None:
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
 @SETUP_DIR
 def add(hosts: tuple[str, ...], folder: Path) -> None:
-    """Adds a member on each HOST, and writes its folder, with a new certificate and another node's settings."""
+    """Adds a member for each HOST, and writes the folder to install there.
+
+    The folder has a new certificate, and settings based on those of an existing node.
+    """
     echo_lines(Setup(folder).add(hosts))
 
 
@@ -105,7 +109,10 @@ def remove(names: tuple[str, ...], folder: Path) -> None:
 @setup.command("update", short_help="Writes the current members into the setup folder.")
 @SETUP_DIR
 def update(folder: Path) -> None:
-    """Writes the current members into the setup folder, after a change by other means, such as `coordctl member`."""
+    """Writes the cluster's current member list into the folder that `coordinator init` wrote.
+
+    Run it after you have changed the members in another way, such as with `coordctl member`.
+    """
     echo_lines(Setup(folder).update())
 
 
@@ -113,8 +120,8 @@ def update(folder: Path) -> None:
 def systemd() -> None:
     """Runs this machine's node as a systemd service. Needs root.
 
-    `install`, `restore` and `switch` check first, and then change everything or nothing, even if they are killed. If
-    the node does not become ready, the earlier files are put back.
+    `install`, `restore` and `switch` validate their input before they change anything. They then make either all of
+    their changes or none, even if they are killed. If the node does not become ready, the earlier files are put back.
     """
     # Log only errors: the checks run server code, whose warnings would duplicate the command's own messages.
     logs.configure("error", "text")
@@ -131,8 +138,8 @@ def systemd() -> None:
 @click.option(
     "--force",
     is_flag=True,
-    help="Replace the installed CA file, settings and systemd unit too. New settings or a new unit restart the node. "
-    "Installed revocation lists are kept.",
+    help="If the node is already installed, replace not only its certificate, but also its CA file, settings and "
+    "systemd unit. The node is restarted if its settings or its unit change. Installed revocation lists are kept.",
 )
 @ALLOW_OUTAGE
 def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
@@ -140,8 +147,8 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
 
     DIR is that folder, or - for a tar archive of it on standard input. The command creates the user `coordinator`, and
     writes to /etc/coordinator and /etc/systemd/system. If the node is already installed, the command replaces only the
-    node's certificate, and also the setting `cluster` if the new value names the current members. Neither change
-    restarts the node.
+    node's certificate and the setting `cluster`. The setting is replaced only if its new value lists the cluster's
+    current members. Neither change restarts the node.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
     echo_lines(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
@@ -154,8 +161,8 @@ def switch(environment: str | None, allow_outage: bool) -> None:
     """Restarts the installed node with the Coordinator version in the virtual environment DIR.
 
     Without DIR, the node gets the version that runs this command. The data format stays unchanged until `coordctl
-    upgrade finalize`, so that you can switch back: run the newer version's command with the older version's DIR. The
-    symbolic links `coordinator` and `coordctl` in /usr/local/bin are updated too.
+    upgrade finalize`. Until then you can switch back: run this command from the newer version, and give the older
+    version's environment as DIR. The symbolic links `coordinator` and `coordctl` in /usr/local/bin are updated too.
     """
     python = os.path.abspath(f"{environment}/bin/python") if environment else sys.executable
     echo_lines(Service().switch(Path(python), allow_outage=allow_outage))

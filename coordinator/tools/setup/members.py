@@ -24,7 +24,10 @@ from coordinator_common.tls import Tls, secured
 
 ASK_S = 5.0
 ATTEMPTS = 6
-"""How many times the majority is checked, as a member that has just restarted needs time to connect to its peers."""
+"""How many times to check whether the cluster keeps its majority without this node.
+
+The check is repeated because a member that has just restarted needs time to connect to its peers.
+"""
 PAUSE_S = 0.5
 START_S = 600.0
 """How long a node may take to start. This matches TimeoutStartSec in the unit."""
@@ -90,13 +93,15 @@ class Members:
                 )
 
     def check_restored_alike(self, present_id: int | None, new_id: int) -> None:
-        """Raises ConfigError if other nodes are waiting for this node, but were restored with other inputs.
+        """Raises ConfigError if the other nodes were restored from a different snapshot or with different settings.
+
+        Only nodes that are still waiting for this node to appear are considered.
 
         `present_id` and `new_id` are this member's ids before and after the restore. A restore derives member ids from
         its snapshot and settings, so different ids reveal a mismatch.
         """
-        # Skip the check if this node is itself still waiting for its cluster to form. The user is then correcting an
-        # earlier restore.
+        # Don't compare the ids if this node is running but its cluster has not formed yet. In that case the user is
+        # correcting an earlier restore, and the other nodes may not have been corrected yet.
         if (status := self.status()) is not None and not status.header.cluster_id:
             return
         found = [own for members in self._others() if (own := self._own_in(members))]
@@ -126,7 +131,8 @@ class Members:
                 continue
             voters = [each for each in members if each.voter]
             others = [each for each in voters if each.name != name]
-            # A learner does not count for the majority, and a single voter can never restart without an outage.
+            # Always allow stopping a learner, which does not count for the majority. Also allow stopping the only
+            # voter, because its outage can't be avoided.
             if len(others) in (0, len(voters)):
                 return
             absent = [each.name for each in others if not self._takes_part(each)]
@@ -146,7 +152,8 @@ class Members:
             return False
         status = self.status(member.client_address) if member.client_address else None
         if status is None or status.name != member.name:
-            # The member's client address may be unreachable from here, so rely on whether its lag is reported.
+            # The member may be healthy although its client address is unreachable from here. Count it as present if the
+            # member list reports its replication lag.
             return member.HasField("lag")
         return takes_part(status)
 

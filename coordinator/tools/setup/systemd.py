@@ -159,7 +159,8 @@ class Service:
         self, change: Change, settings: Settings, *, rejoin: bool, force: bool
     ) -> list[str]:
         """Creates the backup folder, and plans whether the node rejoins without data. Returns lines for the user."""
-        # Create only the default backup folder. If a custom folder is missing, its disk may not be mounted.
+        # Create the backup folder only at the default path. A custom path may be missing because its disk is not
+        # mounted yet.
         if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
             _provide(Path(BACKUP_DIR))
         if rejoin:
@@ -237,7 +238,10 @@ class Service:
                 checks.check_same_cluster(before, after)
 
     def _check_accepted(self, wanted: Mapping[Path, bytes], before: Settings) -> None:
-        """Tries the new certificate as a client of the running node. If the node refuses it, its peers would too."""
+        """Raises ConfigError if the running node refuses a connection that presents the new certificate.
+
+        The other members would then refuse that certificate too.
+        """
         with checks.staged(_by_name(wanted), self.settings_dir) as (after, _):
             new = _content(Path(after.tls_cert_file))
             if not new or new == _content(Path(before.tls_cert_file)):
@@ -374,7 +378,8 @@ class Service:
                 raise ConfigError(
                     "another `coordinator systemd` is changing this machine: try again when it is done"
                 ) from None
-            # This drop-in recovers from an interrupted change, so it is installed first and undone last.
+            # This drop-in lets systemd complete or undo an interrupted change. Add it first, so that it is in place
+            # before any other file changes, and is the last file to be undone.
             if _content(self._drop_in("change")) != (content := before_start(folder)):
                 change.put(self._drop_in("change"), content, 0o644)
             yield change
@@ -418,7 +423,8 @@ def _report_kept(kept: list[Path], *, has_effect: bool) -> list[str]:
 
 def _needs_restart(changed: Iterable[Path], *, force: bool) -> bool:
     """Returns whether the node must restart to use the changed files."""
-    # Without `force`, only `cluster` changes in an existing settings file, and a running node does not use `cluster`.
+    # Without `force`, a change to an existing settings file needs no restart. Only the setting `cluster` can change
+    # then, and a running node does not use that setting.
     return any(file.name in (SETTINGS, UNIT) and (force or not file.exists()) for file in changed)
 
 
@@ -504,7 +510,10 @@ def _account() -> pwd.struct_passwd:
 
 
 def _provide(folder: Path) -> None:
-    """Creates a private folder for the service, or gives it an existing root-owned folder, such as a new mount."""
+    """Creates a private folder that the service's user owns.
+
+    If the folder exists and belongs to root, as a new mount does, its owner is changed to that user.
+    """
     folder.parent.mkdir(mode=0o755, exist_ok=True)
     folder.mkdir(mode=0o700, exist_ok=True)
     account = _account()
