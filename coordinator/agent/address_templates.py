@@ -1,4 +1,7 @@
-"""Evaluates Consul's address templates: pipelines of go-sockaddr's functions, without Go's variables and loops."""
+"""Evaluates Consul's address templates, such as `{{ GetPrivateIP }}`.
+
+A template is a pipeline of functions from the go-sockaddr library. Go's variables and loops are not supported.
+"""
 
 from __future__ import annotations
 

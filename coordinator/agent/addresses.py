@@ -52,7 +52,7 @@ def evaluated(text: str, nodes: Sequence[tuple[str, int]]) -> list[str]:
 
 
 def expand(text: str, nodes: Sequence[tuple[str, int]]) -> list[str]:
-    """Like `evaluated`, for a setting that needs IP addresses."""
+    """Returns the addresses in a setting, like `evaluated`. Raises ConfigError unless they are all IP addresses."""
     found = [each.strip("[]") for each in evaluated(text, nodes)]
     if wrong := [each for each in found if not pack_address(each)]:
         raise ConfigError(f"{wrong[0]!r} is no IP address")

@@ -87,7 +87,7 @@ class Plan:
             raise ConfigError("node_id must be a UUID") from None
 
     def _evaluated(self, loaded: config.Config) -> config.Config:
-        """Returns the configuration with the address templates evaluated in the options of `config.ADVERTISED`."""
+        """Returns a copy of the configuration in which the advertised addresses have their templates evaluated."""
         found = {
             name: "".join(addresses.evaluated(getattr(loaded.options, name), self._nodes)[:1])
             for name in config.ADVERTISED

@@ -23,7 +23,7 @@ from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
 
 
 class Changes:
-    """Serves the endpoints."""
+    """Serves the endpoints that change the host's services and checks."""
 
     def __init__(self, host: AgentHost, rights: Rights) -> None:
         self._host = host
@@ -44,7 +44,10 @@ class Changes:
     async def _change(
         self, token: str, edit: Callable[[Registry], object], *ids: str
     ) -> web.Response:
-        """Applies a change if the caller may write `ids` and every existing service that the change affects."""
+        """Applies a change to the host's services and checks, if the caller has the permission.
+
+        The caller needs write access to each of `ids`, and to every existing service that the change affects.
+        """
 
         async def approve(new: Registry) -> None:
             await self._rights.require(token, *ids, *new.differences(self._host.registry))

@@ -30,19 +30,20 @@ from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 FIRST_RUN_S = 1.0
 """Each check first runs after a random delay of up to this time, to spread the load."""
 RESTORED_S_MAX = 60.0
-"""How long a restored result stays valid after it was saved, unless its check runs again.
+"""How long a check result that was saved before a restart stays valid, counted from when it was saved.
 
-A TTL check has its own deadline.
+The results of TTL checks expire with their TTL instead.
 """
 CLOCK_STEP_S_MAX = 1.0
 """Saved results are discarded if their time lies more than this far in the future.
 
-The system's clock was then set back, so their age is unknown.
+A time in the future means that the system's clock was set back, so the age of the results is unknown.
 """
 ALIAS_WAIT_S = 30.0
 """The wait time of the blocking queries with which an alias check follows another host.
 
-Losing a right does not end a blocking query, so the alias only notices the loss after this time.
+A blocking query keeps waiting when its token loses a permission. The alias check may therefore take this long to notice
+the loss.
 """
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
 _EXPIRED = InstanceState("critical", "TTL expired")
@@ -74,7 +75,10 @@ class Running:
         """
         self.initial = self.result = reported(check.definition.status, "")
         self.published = self.result
-        """The result that is written to the catalog. It follows `result` with a delay if only the output changes."""
+        """The copy of `result` that is written to the catalog.
+
+        If only the check's output changes, this copy is updated after a delay.
+        """
         self.counter = ResultCounter.of(self.plan, None, self.initial.status)
         self.pace = NotePace()
         self.expires_at = math.inf
@@ -85,7 +89,7 @@ class Running:
         self.publication: asyncio.TimerHandle | None = None
 
     def inherit(self, result: InstanceState, expires_at: float) -> None:
-        """Continues from an earlier result, which keeps its deadline."""
+        """Adopts the result from before a restart or a change of the check. The result expires at `expires_at`."""
         self.result = self.published = result
         self.counter = ResultCounter.of(self.plan, result, self.initial.status)
         self.expires_at = expires_at
@@ -113,8 +117,8 @@ class Checks:
     ) -> None:
         """`changed` is called when a published result has changed.
 
-        `overdue` is called with the id of a service that was critical for too long, and with a function that tells
-        whether the check has recovered or was replaced since.
+        `overdue` is called when a check has been critical for so long that its service should be deregistered. It gets
+        the service's id and a function. That function returns True if the check has since recovered or been replaced.
         """
         self._node, self._address = node, address
         self._follow = follow
@@ -130,7 +134,10 @@ class Checks:
         self.output_delay_s = 0.0
 
     def prepared(self, registry: Registry, check: LocalCheck) -> Running:
-        """Returns a check as it would run with `registry`. If it is new or has changed, it is not started yet."""
+        """Returns the `Running` object for a check of `registry`.
+
+        An unchanged check keeps its current object. A new or changed check gets a new object, which is not started yet.
+        """
         old, subject = self.running.get(check.id), registry.subject_of(check, self._address)
         if old is not None and (old.check, old.subject) == (check, subject):
             return old
@@ -266,7 +273,8 @@ class Checks:
             self._changed()
 
     async def _repeat(self, running: Running) -> None:
-        # A script may be expensive or have side effects, so it never runs more often than it would under Consul.
+        # Script checks get no extra runs while their service starts, because a script may be expensive or have side
+        # effects.
         probed = running.check.service_id != HOST and running.type != SCRIPT
         startup = StartupProbes(self._loop.time()) if probed else StartupProbes()
         await asyncio.sleep(random.uniform(0, FIRST_RUN_S))
@@ -276,8 +284,8 @@ class Checks:
                 if result := verdict(await self._run(running), running.counter, startup):
                     self.report(running, result)
                 elif not startup.planned:
-                    # This run counts towards the check's success and failure thresholds. From now on they decide when a
-                    # restored result is replaced, so cancel its expiry.
+                    # The check has run, but has not reached its success or failure threshold yet. Cancel the expiry of
+                    # a restored result, so that it stays until a threshold is reached.
                     self._plan_expiry(running, math.inf)
             now = self._loop.time()
             await asyncio.sleep(startup.plan(began, now, now + running.plan.interval_s) - now)
@@ -327,7 +335,8 @@ class Checks:
     async def _mirror_presence(self, alias: Running, of_node: InstanceState) -> None:
         """Updates an alias whose target service shows no checks, by watching whether the catalog lists the service.
 
-        Such a service may have no checks, but it may also be gone, or hidden from the token.
+        The health endpoint can't distinguish a service without checks from a service that is gone or hidden from the
+        token.
         """
         async for reply in self._follow_node(alias, "catalog"):
             if reply.status != 403:

@@ -53,7 +53,10 @@ _SHOWN = {
     "dns-port": ("PORT", "The port of the DNS server. The default is 8600; -1 disables DNS."),
     "enable-local-script-checks": ("[BOOL]", "Allow script checks in the configuration files."),
 }
-"""The metavar and help text of flags that stand for Consul settings. Other such flags are hidden from `--help`."""
+"""The metavar and help text of flags that stand for Consul settings.
+
+Consul flags that are not listed here are hidden from `--help`.
+"""
 _KINDS: dict[type, dict[str, Any]] = {
     str: {},
     int: {"type": int},
@@ -127,7 +130,7 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
     default=10,
     show_default=True,
     metavar="SECONDS",
-    help="The host counts as failed after this time without a heartbeat.",
+    help="How long the cluster waits for a heartbeat from this agent before it marks the host as failed.",
 )
 @click.option("--insecure", is_flag=True, help="Talk to nodes on other machines without TLS.")
 @click.option(

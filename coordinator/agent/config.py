@@ -169,7 +169,10 @@ class Options(Certificates):
 
     @property
     def down_policy(self) -> str:
-        """The policy for tokens while the cluster is unreachable, or an empty string if no policy applies."""
+        """Consul's `down_policy`, or an empty string if no policy applies.
+
+        The policy decides whether cached permissions stay valid while the cluster is unreachable.
+        """
         return self.acl.down_policy or self.acl_down_policy or "extend-cache" * self.denies
 
     @property
@@ -238,7 +241,10 @@ class Config:
 
 
 def load(sources: Sequence[Source], remembered: Registry) -> Config:
-    """Returns the configuration, including the API registrations in `remembered`. Raises ConfigError."""
+    """Builds the configuration from the parsed files. Raises ConfigError.
+
+    `remembered` has the services and checks that were registered through the API. They are included in the result.
+    """
     ignored: set[str] = set()
     options = options_in(sources, ignored)
     registry, watches = Registry(), []
@@ -270,8 +276,8 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
     checks = [
         # In files, the id of a check may be given as `id` or as `check_id`.
         {"check_id" if name == "id" else name: value for name, value in check.items()}
-        # This order determines the generated check ids, which programs use in their reports. So the order must not
-        # change, although Consul uses a different one.
+        # Checks without an id are numbered in this order, and programs use the resulting ids to report results. Keep
+        # the order, although Consul numbers the checks differently.
         for check in _checks(source._replace(content=block), "check", "checks")
     ]
     whole = block | {"check": None, "checks": checks}
@@ -294,7 +300,10 @@ def _given(block: dict[str, Any]) -> dict[str, Any]:
 
 
 def _checks(source: Source, *names: str) -> Iterator[dict[str, Any]]:
-    """Yields the blocks of checks, except the empty ones that templates write for a service without a check."""
+    """Yields the blocks that define checks.
+
+    Empty blocks are skipped, because configuration templates often produce them for a service without a check.
+    """
     return filter(None, map(_given, _blocks(source, *names)))
 
 

@@ -121,7 +121,7 @@ class Control:
         return reply()
 
     async def join(self, request: web.Request) -> web.Response:
-        """Succeeds without doing anything if the address belongs to this cluster, and fails otherwise.
+        """Handles `agent/join`, which only verifies that the given address already belongs to this cluster.
 
         The agent never joins another cluster on request, because it would send its tokens there.
         """

@@ -1,4 +1,4 @@
-"""Answers the host's DNS queries: from a cluster node, from a recursor, or from a node's remembered answer."""
+"""Answers the host's DNS queries from a cluster node, a recursor (an upstream DNS server), or a cache."""
 
 from __future__ import annotations
 
@@ -160,8 +160,8 @@ class Answers(Forwarder):
                 self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
                 self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
             elif isinstance(error, Unavailable) and clock() - began > ATTEMPT_S / 2:
-                # The nodes failed slowly, so serve cached answers without waiting for a while. This is not needed if
-                # the nodes fail at once, because asking them then does not delay the next query.
+                # The nodes took long to fail. For the next `SILENT_S`, serve cached answers without waiting for the
+                # nodes. A quick failure needs no such period, because it does not delay queries.
                 self._silent_until = clock() + SILENT_S
             return None
         if wishes and FOLLOWED not in reply.headers:
@@ -209,7 +209,8 @@ class Answers(Forwarder):
     async def _find(self, packet: bytes, parameters: str) -> Reply:
         """Returns a node's reply to a query.
 
-        The agent's recursors resolve any host names in the answer. If they find no address, the node's resolver tries.
+        If the answer contains host names, the agent resolves them with its recursors, and repeats the query with the
+        addresses. If the recursors find no address, the node tries to resolve the names itself.
         """
         reply = await self._send(packet, parameters + "&hosts" * bool(self._resolvers))
         if hosts := reply.headers.get(HOSTS, "").split():

@@ -59,8 +59,8 @@ class DnsConfig(Document):
 
     def _ttl(self, name: Labels) -> Duration | None:
         labels = [label.decode(errors="replace") for label in name]
-        # Find the last label that is in `_KINDS`. A datacenter may follow that label, and an earlier match may be the
-        # name of a service.
+        # Find the label that gives the kind of lookup, such as `service` in `web.service.dc1`. Use the last match,
+        # because a service may itself have a name like `node`.
         kinds = [n for n, label in enumerate(labels) if n and label in _KINDS]
         at = kinds[-1] if kinds else len(labels)
         if labels[at : at + 1] in (["node"], ["addr"]):

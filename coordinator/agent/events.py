@@ -13,7 +13,10 @@ Listed = list[dict[str, Any]]
 
 
 class Events:
-    """Selects the events fired since the agent started whose filters match this host when the event arrives."""
+    """Selects the events for this host.
+
+    An event must have been fired after the agent started, and its filters must match the host at the time it arrives.
+    """
 
     def __init__(
         self, host: str, registry: Callable[[], Registry], began: Callable[[], int]
@@ -29,7 +32,7 @@ class Events:
         """
 
     def of_watch(self, name: str) -> Callable[[Listed], Listed]:
-        """Returns a function that takes each result of a watch, and returns the events for its handler."""
+        """Returns a filter for a watch. Given a reply to `event/list`, it returns the new events for this host."""
         seen: set[str] | None = None
         handled = self._last.get(name, 0)
 

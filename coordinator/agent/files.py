@@ -18,7 +18,10 @@ SUFFIXES = (".json", ".hcl")
 LISTS = ("service", "services", "check", "checks", "watches")
 """The settings whose repeated blocks form a list. Repeated blocks of any other setting are merged."""
 INNER_LISTS = (*LISTS, "ports")
-"""Like `LISTS`, but inside a service, check or watch. A service's `ports` are a list, unlike the agent's `ports`."""
+"""The settings whose repeated blocks form a list inside a service, check or watch.
+
+A service's `ports` are a list, whereas the agent's top-level `ports` are a single block.
+"""
 
 
 class Source(NamedTuple):
@@ -114,7 +117,10 @@ def _read_hcl(text: str) -> Any:
 
 
 def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str, Any]:
-    """Normalizes values that Consul treats as equal: a block and a list of blocks, or 80 and 80.0."""
+    """Converts equivalent notations to one form.
+
+    Consul accepts a single block in place of a list of blocks, and 80.0 in place of 80.
+    """
     found = {}
     for name, value in block.items():
         items = value if isinstance(value, list) else [value]

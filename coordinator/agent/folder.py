@@ -16,7 +16,10 @@ from coordinator.gateways.consul.durations import Duration
 from coordinator_common.files import private
 
 SAVE_PERIOD_S = 20.0
-"""The longest time between two saves of the check results. The file's age therefore shows when the agent last ran."""
+"""The longest time between two saves of the check results.
+
+Even unchanged results are saved this often, so that the age of their file shows when the agent last ran.
+"""
 
 
 class SavedResult(msgspec.Struct, frozen=True):
@@ -91,7 +94,8 @@ class Folder:
     def authentication_was_off(self) -> bool:
         """Returns whether the cluster had authentication off when the agent last heard from it.
 
-        A read-only folder is not trusted, because the agent could not have recorded a later change in it.
+        Returns False if the folder is read-only. Authentication may have been turned on since, and the agent could not
+        have recorded that.
         """
         return self._authentication_off.exists() and os.access(self._path, os.W_OK)
 

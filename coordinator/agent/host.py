@@ -29,7 +29,7 @@ from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.consul.services.requests import CatalogService
 
 RENEWALS_SAVE_S = 1.0
-"""The delay before saving TTL reports that only extend a deadline, so that many reports share one write."""
+"""How long the agent waits before it saves a TTL check's new deadline. The delay lets many renewals share one write."""
 
 log = structlog.get_logger()
 
@@ -106,7 +106,7 @@ class AgentHost:
         approve: Callable[[Registry], Awaitable[None]] | None = None,
         caller: str = "",
     ) -> None:
-        """Applies a change. Raises ConsulError if `approve` or the cluster refuses it.
+        """Changes the registry with `edit`. Raises ConsulError if `approve` or the cluster refuses the change.
 
         If the cluster is unreachable, the change is applied locally and written to the catalog later. `caller` is the
         token of the request that makes the change.
@@ -127,9 +127,9 @@ class AgentHost:
     async def _write(self, new: Registry, id: str, caller: str) -> None:
         """Writes a changed service, or the host, to the catalog.
 
-        The caller's rights must suffice for a change, even if the service's or the agent's token is no longer valid. So
-        a refused write of a service is retried with the token `caller`. If only the maintenance mode has changed, it is
-        retried through `Sync.report` instead.
+        A service is normally written with its stored token, which may no longer be valid. An authorized caller must
+        still be able to change the service, so a refused write is retried with the caller's token, `caller`. If only
+        the maintenance mode has changed, the retry uses `Sync.report` instead.
         """
         entry, old = self._entry_in(new, id), self.registry
         try:
@@ -225,8 +225,8 @@ class AgentHost:
 
     def _remove(self, id: str, is_called_off: Callable[[], bool]) -> None:
         def edit(registry: Registry) -> None:
-            # While this change waited for the lock, the service may have recovered, or a restarted program may have
-            # registered the same id.
+            # Check that the removal is still wanted. While it waited for the lock, the service may have recovered, or a
+            # restarted program may have registered the same id.
             if not is_called_off():
                 registry.remove_service(id)
                 self.sync.failed.add(id)
@@ -265,7 +265,7 @@ class AgentHost:
         return watches.follow(self.nodes, target, lambda: self._token_of_files(token()), wait_s)
 
     def _watch(self, wanted: Iterable[watches.Watch]) -> None:
-        """Starts and stops watches to match `wanted`. An unchanged watch does not call its handler again."""
+        """Starts and stops watches to match `wanted`. Unchanged watches keep running."""
         by_content = {msgspec.json.encode(watch, enc_hook=int): watch for watch in wanted}
         for content in self._watches.keys() - by_content.keys():
             self._watches.pop(content).cancel()

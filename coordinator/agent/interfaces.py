@@ -47,7 +47,7 @@ def assigned() -> list[Assigned]:
 
 
 def _addresses() -> Iterator[tuple[int, tuple[bytes, int]]]:
-    """Yields the index of an interface, and an address with the length of its prefix."""
+    """Yields `(interface index, (packed address, prefix length))` for each IP address of this host."""
     if sys.platform != "linux":
         return
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as link:

@@ -20,7 +20,7 @@ class Group(NamedTuple):
 
 
 def _tls(names: str) -> str:
-    """Returns the full names of TLS settings in each block that applies to connections to Consul's servers."""
+    """Expands TLS setting names to their three forms: top-level, in `tls.defaults`, and in `tls.internal_rpc`."""
     places = "", "tls.defaults.", "tls.internal_rpc."
     return " ".join(place + name for name in names.split() for place in places)
 
@@ -55,12 +55,12 @@ GROUPS = (
     Group(HONOURED, _tls("verify_outgoing verify_server_hostname"),
           "these settings need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
     Group(HONOURED, _tls("tls_min_version tls_cipher_suites"),
-          "the agent uses at least TLS 1.2. If `tls_cipher_suites` is set, the agent uses only TLS 1.3, to which "
-          "that list does not apply"),
+          "the agent uses at least TLS 1.2. Setting `tls_cipher_suites` makes the agent use only TLS 1.3; the listed "
+          "suites are then ignored, because they only apply to older TLS versions"),
     Group(HONOURED, "domain alt_domain recursors dns_config.recursor_strategy dns_config.recursor_timeout",
-          "queries for names outside `domain` and `alt_domain` go to the recursors. The recursors also resolve the "
-          "host names of instances; if they find no address, a node tries its own resolver. With the default "
-          "`domain`, the nodes must have the default `dns_consul_domain`"),
+          "queries for names outside `domain` and `alt_domain` go to the recursors. The recursors also resolve "
+          "service addresses that are host names. If that fails, a cluster node tries to resolve them. With the "
+          "default `domain`, the nodes must have the default `dns_consul_domain`"),
     Group(HONOURED, "dns_config.node_ttl dns_config.service_ttl dns_config.soa.min_ttl",
           "a TTL is limited to one week. The defaults are the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A "
           "prepared query without a TTL uses the entry `*` of `service_ttl`"),
@@ -115,7 +115,7 @@ GROUPS = (
           "config_entries enable_acl_replication non_voting_server peering ports.server raft_boltdb raft_logstore "
           "raft_prevote_disabled raft_protocol raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs "
           "read_replica server_rejoin_age_max session_ttl_min",
-          "these settings apply only to Consul's servers, or only together with a refused setting"),
+          "these settings apply only to Consul's servers, or to a feature that the agent refuses to enable"),
     Group(HARMLESS, "acl_datacenter primary_datacenter primary_gateways primary_gateways_interval retry_interval_wan "
           "retry_join_wan retry_max_wan start_join_wan translate_wan_addrs",
           "there is one datacenter, and requests for any other datacenter fail"),
@@ -133,7 +133,8 @@ GROUPS = (
     Group(HARMLESS, "ui ui_config ui_content_path ui_dir", "the agent has no web UI; the nodes serve the dashboard"),
     Group(HARMLESS, "disable_host_node_id", "without `node_id`, the host's id is random, and kept in `data_dir`"),
     Group(HARMLESS, "disable_http_unprintable_char_filter disable_kv_key_validation",
-          "regardless of these settings, a request fails if its key can't be stored"),
+          "these settings can't turn off the validation of keys: a request with a key that the cluster can't store "
+          "always fails"),
     Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "
           "snapshot_agent", "these settings are for HashiCorp's services and other programs"),
 )

@@ -30,15 +30,15 @@ from coordinator_common.tls import CurrentContext, Tls
 ANONYMOUS = "anonymous"
 """The secret of Consul's anonymous token. The agent sends it for callers without a token.
 
-Otherwise the node would run their requests as the user in the agent's certificate.
+A request without any token would run as the user in the agent's certificate, and so get the agent's permissions.
 """
 RETRY_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 SERVED_S = 2.5
-"""If a node holds a blocking query longer than this and then replies with an error, a new retry period starts.
+"""The time after which a waiting blocking query counts as accepted by its node.
 
-Such a node was up to date when the query began, so the error belongs to a new outage.
+An error reply after this time is treated as a new outage, so the query gets a full retry period again.
 """
 CONNECT_S = 2.0
 FIND_S = 1.0
@@ -74,7 +74,7 @@ class Reply(NamedTuple):
 
     @property
     def is_stale_refusal(self) -> bool:
-        """Whether the token was refused by a stale node, which may have missed a change of rights."""
+        """Whether a node with outdated data refused the token. An up-to-date node might accept the token."""
         return self.status == 403 and NOT_APPLIED in self.headers
 
     def checked(self) -> bytes:
@@ -201,8 +201,9 @@ class Nodes:
         `wait_s` is the wait time of a blocking query; after a failover, the next node gets the remaining time. If
         `sink` is given, it consumes a response with status 200 without a time limit, and the returned body is empty.
 
-        Every node is tried at least once, and retries continue until `retry_s` has passed. If a stale node refuses the
-        token, its refusal is returned unless an up-to-date node answers.
+        Every node is tried at least once, and retries continue until `retry_s` has passed. A stale node may refuse a
+        valid token, so the other nodes are tried after such a refusal. The refusal is returned if no up-to-date node
+        answers.
         """
         attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
@@ -239,8 +240,8 @@ class Nodes:
     ) -> Reply:
         """Like `ask`, for a read that must not wait for a cluster that is down. It tries each node at most once.
 
-        While the cluster is down, only the nodes that still reply to heartbeats are asked: without a quorum, they can
-        answer from their last state. Each of those heartbeats has verified that the node belongs to this cluster.
+        While the cluster is down, the agent only asks the nodes that still reply to its heartbeats. Even without a
+        quorum, such a node can answer from its local data. Its cluster id was already verified for the heartbeat.
         """
         if not self.down:
             return await self.ask(
@@ -320,8 +321,8 @@ class Nodes:
         if failed.answered:
             self._reachable.add(self._urls[number])
             return True
-        # Another request has already failed over, which interrupts this request. Reuse that request's finding that the
-        # node still replies.
+        # This request may only have failed because another request's failover interrupted it. If the node replied to
+        # that other request, it still counts as reachable.
         if number != self._current and self._left_answered:
             return True
         self._reachable.discard(self._urls[number])

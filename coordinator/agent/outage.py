@@ -74,7 +74,10 @@ class _Known(NamedTuple):
 
 
 class KnownTokens:
-    """Tracks the callers' tokens, so that an outage does not revive an invalid token or a revoked right."""
+    """Tracks when the callers' tokens expire, are deleted, or have their permissions changed.
+
+    During an outage, this keeps the agent from serving cached answers that a token may no longer read.
+    """
 
     def __init__(self, host: AgentHost) -> None:
         self._host = host
@@ -86,7 +89,7 @@ class KnownTokens:
         return known is not None and known.ends_at_s <= asyncio.get_running_loop().time()
 
     def _of_services(self) -> set[str]:
-        """Returns the tokens with which the host's services were registered, even before the agent's last restart."""
+        """Returns the tokens that registered the host's services, including services from before a restart."""
         tokens = (each.registrant for each in self._host.registry.services.values())
         return {self._host.token_of_caller(token) for token in tokens if token is not None}
 
@@ -108,7 +111,10 @@ class KnownTokens:
                 await self._check(token)
 
     async def review(self) -> None:
-        """Runs forever. After the accounts have changed, checks the tokens again, a few with each heartbeat."""
+        """Runs forever, and revalidates the tracked tokens when the cluster's accounts have changed.
+
+        Only a few tokens are validated after each heartbeat.
+        """
         sync = self._host.sync
         while True:
             await sync.beaten.wait()
@@ -134,8 +140,8 @@ class KnownTokens:
             return
         token = host.token_of_caller(given)
         known, ended = self._known.get(token), self._has_ended(token)
-        # With the default settings, no periodic check is needed here: `Rights` already asks the cluster again after the
-        # default TTL.
+        # Skip the periodic validation of the token unless the settings demand it or the token is no longer valid.
+        # `Rights` already asks the cluster again when its cache expires, after the default token TTL.
         if not (policy or ended or ttl_s < TOKEN_TTL_S):
             await self.follow(token)
             return

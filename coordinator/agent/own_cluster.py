@@ -48,14 +48,17 @@ class OwnCluster:
         self._reported = mixed
 
     def is_checked(self, url: str) -> bool:
-        """Returns whether requests may go to a node. A node is checked whenever the agent fails over to it."""
+        """Returns whether requests may go to a node without first verifying its cluster id with `check`.
+
+        The id is verified again whenever the agent fails over to the node.
+        """
         return self._id is None or url == self._checked
 
     async def check(self, url: str) -> bool:
         """Returns False if a node belongs to another cluster.
 
-        If the result is True, the caller must test `is_checked` again, because this call may only have waited for
-        another check.
+        If another call is already checking a node, this call only waits for it and returns True. After a True result,
+        the caller must therefore test `is_checked` again.
         """
         busy = self._lock.locked()
         async with self._lock:

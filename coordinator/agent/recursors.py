@@ -37,7 +37,7 @@ class Recursors(Forwarder):
 
 
 def addresses_in(answer: bytes, at: int) -> list[bytes]:
-    """Returns the addresses in the answer section, which begins at `at`, as far as it can be read."""
+    """Returns the addresses in the DNS answer section at offset `at`. Parsing stops at a truncated record."""
     found = []
     try:
         for _ in range(HEADER.unpack_from(answer)[3]):

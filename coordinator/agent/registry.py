@@ -104,7 +104,11 @@ class Registry(msgspec.Struct):
         return [check for check in self.checks.values() if check.service_id == id]
 
     def subject_of(self, check: LocalCheck, host_address: str) -> tuple[object, ...]:
-        """Returns values that identify what a check examines: the host, or one run of a service's program."""
+        """Returns values that identify the target of a check.
+
+        For a host check, this is the host's address. For a service check, the values identify both the service and the
+        process that provides it.
+        """
         if check.service_id == HOST:
             return (host_address,)
         given = self.services[check.service_id].definition
@@ -168,7 +172,7 @@ class Registry(msgspec.Struct):
         self.services = remembered.services | self.services
 
     def add_remembered_checks(self, remembered: Registry) -> None:
-        """Adds the checks and the maintenance of the services that still exist."""
+        """Copies the checks and maintenance modes from `remembered`, skipping services that no longer exist."""
         present = {HOST, *self.services}
         for id, check in remembered.checks.items():
             if check.service_id in present:

@@ -144,7 +144,7 @@ class Relay:
         except ConsulError:
             if not response.prepared:
                 raise
-            # Break the connection, or the caller would mistake the part that it has received for the whole.
+            # Abort the connection, so that the caller does not mistake a partial snapshot for a complete one.
             if request.transport is not None:
                 request.transport.abort()
         return response if response.prepared else _response(reply)
@@ -154,8 +154,8 @@ class Relay:
     ) -> web.Response:
         """Answers a read that accepts stale data.
 
-        During an outage, the read gets the remembered answer. If the caller's index shows that it already has that
-        answer, the read first waits for the outage to end, for at most `wait_s`.
+        During an outage, the read gets the cached answer. If `index` is the index of that answer, the caller has
+        already seen it. The read then blocks until the outage ends or `wait_s` has passed.
         """
         clock = asyncio.get_running_loop().time
         ends_at = clock() + wait_s

@@ -59,7 +59,11 @@ class Rights:
         return {name: level for name, (level, _) in known.items()}
 
     def _kept(self, token: str, names: Iterable[str]) -> dict[str, tuple[int, float]]:
-        """Returns the access levels cached since the token's rights last changed, and cached refusals of any age."""
+        """Returns the token's cached access levels that can still be trusted.
+
+        A level that grants access is omitted if the token's rights have changed since it was cached. A refusal is
+        always returned.
+        """
         void_s = asyncio.get_running_loop().time() - self._tokens.age_s_max(token)
         found = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
         return {n: each for n, each in found.items() if each[1] >= void_s or each[0] == NONE}
@@ -70,8 +74,8 @@ class Rights:
         except ConsulError as error:
             if error.code != 403:
                 raise
-            # Forget the token's cached rights, and cache a refusal for its services. Otherwise, a revoked token would
-            # get its rights and its services back in an outage.
+            # The cluster has refused the token, so forget its cached rights. Also cache a refusal for the services that
+            # it registered, because `_presumed` could otherwise let the token change them during an outage.
             self._answers = {key: each for key, each in self._answers.items() if key[0] != token}
             for service in self._host.registry.services.values():
                 if service.token == token:
@@ -93,7 +97,8 @@ class Rights:
 
         In an outage, a token may change what it has registered, unless its rights are known to have changed.
 
-        If authentication was last off, and the agent's settings expect no tokens, every caller may write.
+        Every caller may write if the cluster had authentication off at its last reply, and the agent's settings don't
+        enable ACLs.
         """
         if self._host.authentication_was_off and not self._host.options.expects_tokens:
             return WRITE
@@ -115,19 +120,23 @@ class Rights:
     async def require_agent(self, token: str, right: str = CONTROL, *, fresh: bool = False) -> None:
         """Raises unless the caller has the right CONTROL or LOG. The recovery token passes even in an outage.
 
-        `fresh` bypasses the cache. Use it for requests with which the caller could give itself lasting rights.
+        `fresh` bypasses the cache. Use it for requests that replace the agent's tokens, where a recently revoked caller
+        could otherwise gain lasting access.
         """
         if self._host.is_recovery_token(token):
             return
         for name in (right, HOST) if fresh else ():
             self._answers.pop((self._host.token_of_caller(token), name), None)
         access = await self._access(token, [right, HOST])
-        # Nodes of earlier releases don't know the rights CONTROL and LOG, and answer NONE. The caller must then own the
-        # host.
+        # Nodes of earlier releases don't know the rights CONTROL and LOG, and answer NONE. In that case, require write
+        # access to the host instead.
         _require(access.get(HOST if access.get(right) == NONE else right), WRITE)
 
     async def require_name(self, token: str, name: str) -> None:
-        """Raises if the caller is known not to be allowed to register a service. The cluster checks that again."""
+        """Raises if the caller may not register a service with this name.
+
+        A caller whose rights are unknown passes, because the cluster checks them again when the service is written.
+        """
         if (await self._access(token, [name])).get(name, WRITE) < WRITE:
             raise ConsulError(403, "Permission denied")
 

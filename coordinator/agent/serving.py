@@ -234,7 +234,7 @@ async def _greet(request: web.Request) -> web.Response:
 async def _readiness(host: AgentHost, request: web.Request) -> web.Response:
     """Says whether the host is alive in the catalog.
 
-    The reason for a failure is only logged, because this endpoint needs no token.
+    Anyone can call this endpoint without a token, so the reply does not reveal the reason for a failure.
     """
     if not host.sync.joined:
         return web.Response(text="the host is not in the cluster: see the agent's log", status=503)

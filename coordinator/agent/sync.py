@@ -21,9 +21,10 @@ REFUSED_PAUSE_S = 30.0
 """How long the agent waits before it retries a service that the cluster has refused."""
 CONFLICT = 409
 FORMER_BEATS_MAX = 20
-"""For how many heartbeats a starting agent waits for another host with the same agent id to fail.
+"""For how many heartbeats after its start the agent looks for a former name of its host in the catalog.
 
-If that host fails, it is taken for this host under a former name, and is removed from the catalog.
+After a host is renamed, the catalog still lists the old name with the same agent id. The agent removes the old entry if
+that entry is marked as failed within this period.
 """
 
 log = structlog.get_logger()
@@ -164,7 +165,8 @@ class Sync:
     async def start(self, if_lost: Callable[[], None]) -> None:
         """Joins the cluster, if it can be reached now.
 
-        The first successful heartbeat, now or later, calls `if_lost` unless the host is still alive in the catalog.
+        `if_lost` is called if the first successful heartbeat shows that the catalog does not list the host as alive.
+        During an outage, that heartbeat may come after this method has returned.
         """
         self._if_lost = if_lost
         if await self._beat():
@@ -228,7 +230,7 @@ class Sync:
                 await self._remove_former()
 
     async def _remove_former(self) -> None:
-        """Removes the host under its earlier names, once it has joined under the new one."""
+        """Removes the catalog entries with the host's former names, once the host has joined under its current name."""
         while self._former and self.joined:
             name = self._former.pop()
             try:
@@ -262,8 +264,9 @@ class Sync:
                     return
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
-                    # A refused entry is retried after a pause, or as soon as it changes, for example because it gets a
-                    # new token. A removal has no entry that could change, so it is retried without the pause.
+                    # Pause before retrying a refused write. The pause ends early if the entry changes, for example by
+                    # getting a new token. Nothing could end the pause early for a removal, so removals are retried
+                    # without it.
                     lasting = error.code < 500 and entry is not None
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:
@@ -275,7 +278,9 @@ class Sync:
                         self._refused[id] = None, 0.0
 
     async def report(self, id: str, entry: Entry | None) -> bool:
-        """Writes only the health of a service, with the agent's own token, in case the service's token is invalid.
+        """Writes only the health of a service, using the agent's own token.
+
+        This keeps the health up to date even if the cluster refuses the service's token.
 
         Returns False if the catalog has no such service. The caller must hold `lock`. Raises ConsulError.
         """

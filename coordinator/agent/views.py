@@ -32,7 +32,7 @@ from coordinator_common.service_rules import RESULTS
 
 
 class Views:
-    """Serves the endpoints."""
+    """Serves the endpoints that show the host, its services and its checks."""
 
     def __init__(self, host: AgentHost, rights: Rights) -> None:
         self._host = host
