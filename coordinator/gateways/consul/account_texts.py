@@ -1,7 +1,7 @@
 """The keys that store the rules and descriptions of Consul's policies, roles and auth methods.
 
-Each of these objects is an account of the cluster (a role or a user), plus a key for the texts that accounts have no
-field for. An edit writes both the key and the account.
+Each of these objects is stored as an account of the cluster (a role or a user). Accounts have no fields for rules or
+descriptions, so a separate key stores those texts. An edit writes both the key and the account.
 """
 
 from __future__ import annotations

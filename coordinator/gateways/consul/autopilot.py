@@ -1,4 +1,7 @@
-"""The endpoints `operator/autopilot/…`. The configuration is a key, and only decides which members count as healthy."""
+"""The endpoints `operator/autopilot/…`.
+
+Autopilot's configuration is stored in a key. Its only effect is to decide which members are reported as healthy.
+"""
 
 from __future__ import annotations
 

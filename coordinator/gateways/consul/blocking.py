@@ -226,7 +226,7 @@ class Queries:
     """The blocking queries of a node."""
 
     def __init__(self, system: User) -> None:
-        """Watches the keys as the user `system`. Each answer is found with the rights of its own user."""
+        """Watches the keys as the user `system`. Each query is evaluated with its caller's rights."""
         self._node = system.node
         self._catalog = system.catalog
         self._stream = system.node.open_watch_stream()
@@ -277,7 +277,11 @@ class Queries:
                 self._rest(query)
 
     def since_last_edit(self, look: Look, user: str, catalog: bool) -> Answer:
-        """Calls `look`, and raises the index of a filtered list to the revision of the user's last policy change."""
+        """Evaluates a query with `look`, and adjusts the answer's index for edits of the user's policies.
+
+        If a list is filtered by the user's rights, a policy edit can change it. The index of such a list is therefore
+        at least the revision of the last edit.
+        """
         answer = look()
         if answer.view is not None:
             edited = edited_at(self._node.state, user)
@@ -287,7 +291,7 @@ class Queries:
         return answer
 
     def stale_wait_s(self, answer: Answer) -> float:
-        """Returns for how many seconds this member may be stale while a client with `answer` keeps waiting."""
+        """Returns how many seconds a blocking query on `answer` may keep waiting while this member's data is stale."""
         return math.inf if answer.holders is None else answer.holders.stale_wait_s(self._node)
 
     async def run(self) -> None:
@@ -363,8 +367,8 @@ class Queries:
     def _take(self, query: Query, answer: Answer, revision: int) -> None:
         """Stores a query's new answer, and passes it to the waiting requests if it differs from the last answer."""
         self._unwatch(query)
-        # `_accounts_changed` needs a watch for every query. So an answer without keys watches the empty key, which no
-        # entry or instance uses.
+        # Every query needs at least one watch, which `_accounts_changed` uses to wake `run`. If the answer depends on
+        # no key, watch the empty key as a placeholder.
         for selector in answer.keys or (Selector(b""),):
             number = next(self._numbers)
             query.watchers.append(self._stream.create(number, Filter(selector), revision + 1))
@@ -379,7 +383,11 @@ class Queries:
                 self._give(query, waiter, answer)
 
     def _give(self, query: Query, waiter: Turn[Answer | None], answer: Answer | None) -> None:
-        """Schedules a waiting request to resume in its user's turn. A newer answer before then replaces `answer`."""
+        """Asks the scheduler to resume a waiting request with `answer`.
+
+        The scheduler serves the users in turn. If a newer answer arrives before the request resumes, the request gets
+        the newer answer.
+        """
         self._scheduler.release(query.identity.user, Kind.EVENTS, waiter, answer)
 
     def _count(self, query: Query, answer: Answer) -> None:

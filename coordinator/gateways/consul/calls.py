@@ -68,7 +68,7 @@ class Call:
         self._confirmed = False
         """Whether a leader has confirmed a read for this request.
 
-        After an outage, the confirmation may arrive while this member still counts as stale.
+        If so, the reply reports a known leader, even if this member still counts as stale just after an outage.
         """
         self._parameters = request.query
         self.request = request
@@ -214,7 +214,8 @@ class Call:
 
         `catalog` is passed to `read`. With `cached`, non-blocking requests also share the cached answer. `variant` must
         contain anything that the answer depends on besides the request, its user and the watched keys. `exact_index`
-        keeps the index from being raised after a restore; set it if clients search the answer for the index.
+        keeps the index from being raised after a restore; set it if the index identifies an item of the answer, as in
+        `event/list`.
         """
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
@@ -251,7 +252,8 @@ class Call:
             changed = await self._change(
                 identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else stale_wait_s
             )
-            # A member that is still stale after an outage may have applied only some of what it missed.
+            # Read again after a timeout, and also if this member is stale. A member that is catching up after an outage
+            # may have computed `changed` from only some of the writes that it missed.
             if changed is None or self.node.freshness.stale.is_set():
                 revision = await read()
                 changed = queries.answer(identity, look, revision)
@@ -264,7 +266,11 @@ class Call:
     async def _change(
         self, identity: Identity, wait_s: float, stale_wait: StaleWait
     ) -> Answer | None:
-        """Calls `Queries.change`. If the client allows stale answers, returns None as soon as this member is stale."""
+        """Waits for a changed answer, or returns None after `wait_s`.
+
+        If the wait is cut short because this member is stale, returns None for a client that accepts stale answers. For
+        other clients, raises NotCurrent.
+        """
         try:
             with self._frame.site.waiting(self.caller, stale_wait=stale_wait):
                 return await self._frame.queries.change(identity, wait_s)
@@ -277,7 +283,7 @@ class Call:
         return wait_s_of(self.text("wait")) * (1 + JITTER * random.random())
 
     async def send(self, document: object) -> web.Response:
-        """Like `reply`, for a document that is encoded in steps."""
+        """Returns a JSON response for a large document, and lets other tasks run while the document is encoded."""
         return await Answer(document).finish(self.node.user)
 
     async def respond(self, answer: Answer, index_min: int = 0) -> web.Response:

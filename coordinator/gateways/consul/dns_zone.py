@@ -7,7 +7,7 @@ _<query>._tcp.query[.<datacenter>[.dc]]
 <node>.node[.<datacenter>[.dc]]
 <hex>.addr[.<datacenter>[.dc]]
 
-As in the domain of `dns_domain`, `instances` may take the place of `service`.
+The label `instances` may replace `service`, with the same meaning as in Coordinator's own domain (`dns_domain`).
 
 Reverse lookups of the addresses that Consul's clients have registered return these names.
 """
@@ -188,7 +188,8 @@ class ConsulZone(Zone):
             return self._query(query, labels[:-1])
         parents = (b"node",), (b"query",), (self._datacenter,), (b"dc",), (self._datacenter, b"dc")
         if labels in parents:
-            # Answer without records: resolvers that use QNAME minimization would stop at NXDOMAIN.
+            # These names have subdomains, so give an empty answer instead of NXDOMAIN. A resolver that looks up one
+            # label at a time (QNAME minimization) would stop at NXDOMAIN.
             return self._positive(query, ())
         named = read_name((*labels, *domain), domain)
         if named.service == NODES:
@@ -295,16 +296,18 @@ class ConsulZone(Zone):
         if query.type in _FAMILIES:
             family, place = query.type, partial(self._placed_in_family, query.type)
             # Invalidate the cache when a host's addresses change, but not for each result of its checks. An address
-            # change raises both `changed_at` and `defined_at`, whereas a result raises only `changed_at`.
+            # change raises both `changed_at` and `defined_at`. A check result raises only `changed_at`, so use the
+            # minimum of the two.
             revision = max(revision, min(hosts.changed_at(NODES), hosts.defined_at))
         asked = key, "placed", family, self._variant
         placed = self._chosen.get(asked, revision, lambda: [*map(place, every)])
         return super()._of_instances(query, named, placed, key, revision, ttl)
 
     def _placed_in_family(self, type: int, instance: Instance) -> Instance:
-        """Like `_placed`, but prefers the service's tagged address for this type of record.
+        """Returns the instance with the address to use in an A or AAAA record.
 
-        If the service has no such address and uses its host's address, the host's tagged address is preferred.
+        The first choice is the service's tagged address `lan_ipv4` or `lan_ipv6`. For a service that uses its host's
+        address, the second choice is the host's tagged address. Otherwise the result of `_placed` is used.
         """
         placed = self._placed(instance)
         record = self._host_records.instance(NODES, portable_id(instance.node))
@@ -321,7 +324,11 @@ class ConsulZone(Zone):
         return b"" if record is None else _tagged(type, own_of(record))
 
     def _placed(self, instance: Instance) -> Instance:
-        """Returns the instance, with its node's address if its own address is the DNS name of its own service."""
+        """Returns the instance with the address to use in DNS answers.
+
+        An instance may have its own service's DNS name as its address, such as `web.service.consul`. Resolving that
+        name would loop, so the address of the instance's node is used instead.
+        """
         if instance.packed or not instance.address.isascii():
             return instance
         labels = read_domain(instance.address)

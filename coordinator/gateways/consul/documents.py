@@ -21,7 +21,7 @@ _ABSENT = {
     "peername": "peers",
     "samenessgroup": "peers",
 }
-"""Maps fields that any request may contain to the unsupported feature that they select.
+"""The request fields that select unsupported Consul features, each with the feature's name for the error message.
 
 These fields are refused, because ignoring them would merge distinct objects, such as services in two namespaces.
 """

@@ -13,9 +13,9 @@ NOT_APPLIED = "X-Coordinator-Not-Applied"
 An agent may then repeat the request at another node.
 """
 NO_HOLD = "X-Coordinator-No-Hold"
-"""The header with which an agent asks a stale node to refuse a request at once, instead of holding it.
+"""The request header that tells a stale node to fail at once, instead of waiting until it is up to date.
 
-The agent does the waiting itself, and tries all nodes meanwhile.
+Agents send this header, because they can retry the request at the other nodes.
 """
 NO_LEADER = "No cluster leader"
 LEADERSHIP_LOST = "leadership lost while committing log"
@@ -63,8 +63,8 @@ def failure(error: RequestError, request: web.Request) -> web.Response:
     """Returns the response for an error."""
     found = translated(error)
     if isinstance(error, StaleRefusal) and NO_HOLD in request.headers:
-        # Tell the agent that the token was refused. If all nodes replied 500, the agent would serve cached answers to a
-        # revoked token.
+        # A stale node normally reports a refused token as status 500. Send an agent the 403 instead. The agent would
+        # treat a 500 from all nodes as an outage, and serve cached answers even to a revoked token.
         found = ConsulError(403, translated(error.refusal).message, found.headers)
     return web.Response(
         body=found.message.encode(errors="replace"),

@@ -56,8 +56,8 @@ async def fire(call: Call) -> web.Response:
     assert isinstance(outcome.result, PutResult)
     oldest = int(outcome.result.key.removeprefix(EVENTS)) - EVENTS_MAX + 1
     if oldest > 0:
-        # Ignore a failure, because the event is already fired and the client must not retry it. Firing the next event
-        # deletes these old events too.
+        # Delete the oldest events. Ignore a failure, because an error would make the client fire its event again. The
+        # next `event/fire` request makes up for the failed deletion.
         with contextlib.suppress(RequestError):
             await call.propose(Write(DeleteRange(Selector(EVENTS, b"%s%010d" % (EVENTS, oldest)))))
     return reply(_document_of(event, outcome.revision))
@@ -128,8 +128,8 @@ def _matches(pattern: str, text: str) -> bool:
 
 
 def _document_of(event: Event, revision: int) -> dict[str, object]:
-    # Clients find the last event that they saw by its index, which they compute as the XOR of the two halves of its id.
-    # So choose the halves such that their XOR is the revision.
+    # An event's id is a 128-bit UUID. Consul's clients convert it to an index for blocking queries, by XORing its upper
+    # 64 bits with its lower 64 bits. Build the id so that this calculation gives the event's revision.
     salt = event.salt % (1 << 64)
     return {
         "ID": str(uuid.UUID(int=salt << 64 | salt ^ revision)),

@@ -41,7 +41,11 @@ from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"
 _PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap", PREFIX + CLUSTER)
-"""The paths that need no token. A token is ignored there, as it may have expired or be an agent's placeholder."""
+"""The paths that need no token.
+
+A token sent to these paths is ignored. Otherwise an expired token, or the token `anonymous` that agents add, could make
+the request fail.
+"""
 _UI = re.compile(r"/(ui(/.*)?)?")
 """The paths of Consul's dashboard."""
 

@@ -1,7 +1,8 @@
 """Limits how long a stale member may keep a blocking query waiting, if the answer shows who holds a lock.
 
-The holder of a lock follows the lock's key with blocking queries, and regards the lock as lost when they fail. So the
-queries must fail before the other members can give the lock to somebody else.
+A client that holds a lock watches the lock's key with blocking queries, and regards the lock as lost when they fail. A
+stale member would not see the other members give the lock to another client. It must therefore fail the queries before
+that can happen.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from coordinator.state.consul.sessions import LOCK_DELAY_MS_MAX, record_in, reco
 from coordinator.thresholds import PROMISE_SHARE
 
 HOSTED = ("ends_with", "its host")
-"""The metadata entry of a session that depends on `serfHealth`, and whose node had an agent when it was created."""
+"""The metadata entry that marks a session which ends when its host's agent fails.
+
+A new session gets this entry if it depends on the check `serfHealth` and its host has an agent.
+"""
 KNOWN_S = 0.1
 """How long the result of `stale_wait_s` is cached. The many requests that share an answer all need it at once."""
 
@@ -56,8 +60,9 @@ class Holders:
             or {*record.node_checks} - {HOST_CHECK}
         )
         delay_s = min(record.lock_delay_ns / 1e9, LOCK_DELAY_MS_MAX / 1000)
-        # Ignore a lock delay within the staleness limit: it is over before a member notices that it is stale, so no
-        # holder can rely on it.
+        # After a session ends, its lock delay keeps other clients from taking the lock. Count the delay only if it
+        # exceeds `limit_s`, the time that a member needs to notice that it is stale. A shorter delay is over before the
+        # holder could be warned.
         if delay_s > system.freshness.limit_s and (self._delayed or not checked):
             return min(until_expiry_s, PROMISE_SHARE * delay_s)
         return 0.0 if checked else until_expiry_s

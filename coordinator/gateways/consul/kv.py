@@ -122,8 +122,9 @@ class _Listing:
         deleted = max((last_deletion(state, part) for part in parts), default=0)
         index = max(deleted, max(map(_mod_revision, kvs), default=0))
         if not index:
-            # As in Consul, a write of any entry ends the wait for a prefix that was never used. Spring waits for its
-            # prefixes one after the other, and would otherwise notice a change below a later prefix only after minutes.
+            # No key with this prefix is known. As in Consul, wake the query when any entry is written. Spring Cloud
+            # Consul relies on this, because it blocks on its prefixes one after the other. An unused prefix would
+            # otherwise delay the updates of the other prefixes by minutes.
             index, parts = state.revision, self._readable(with_prefix(self._entries.prefix))
         status, holders = (
             404 if document is None else 200,

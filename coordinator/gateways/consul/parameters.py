@@ -21,7 +21,10 @@ _PARAMETERS = {
     "connect": (("", *_FALSE), (501, "The service mesh (Connect) is not supported")),
     "expanded": (_FALSE, (501, "Tokens can't be expanded: read their policies and roles")),
 }
-"""For each parameter, the accepted values, which select the default behaviour, and the error for other values."""
+"""Maps each parameter to its accepted values, and to the error for any other value.
+
+A value is accepted if it only asks for the default behaviour.
+"""
 _HEADERS = {"X-Consul-Namespace": "ns", "X-Consul-Partition": "partition"}
 
 

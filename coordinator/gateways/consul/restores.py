@@ -124,9 +124,11 @@ class Restores:
         return saved
 
     async def _restore_nodes(self, call: Call, saved: Saved, slicer: TimeSlicer) -> list[str]:
-        """Restores the nodes that come from `catalog/register`, either now or in the snapshot.
+        """Restores the Consul nodes that were registered with `catalog/register`, and their services.
 
-        Returns the instances that were refused.
+        This covers such nodes in the snapshot and such nodes in the current catalog.
+
+        Returns the instances that could not be restored, because their authors may no longer write them.
         """
         catalog, refused = call.catalog, []
         await catalog.reach(call.node.state.revision, call.deadline)
@@ -157,9 +159,11 @@ class Restores:
     async def _restore_instance(
         self, call: Call, wanted: SavedInstance, now: Instance | None
     ) -> bool:
-        """Restores an instance. Returns False if it must be written by its author, who no longer has the right.
+        """Restores an instance, and returns whether that was permitted.
 
-        Root can't write it instead, because the instance could then affect more services than it did before.
+        The effect of some instances on other services depends on the rights of the user who wrote them (the author).
+        Such an instance is written as its original author, because root's rights could widen the effect. The result is
+        False if the author may no longer write the instance.
         """
         state, user = call.node.state, call.node
         stored = {} if now is None else stored_keys(now, state.get)
@@ -172,9 +176,10 @@ class Restores:
             if wanted.owned and not ownership.owns(user.rights, wanted.id):
                 user = call.node
             elif wanted.plain and user.rights.missing(Put(definition, b"")):
-                # Delete the definition and create it again. A plain write by the cluster would keep the key's current
-                # author, who did not write the restored value. Both writes are proposed in the same turn of the event
-                # loop, so that they share a log entry and the instance stays listed.
+                # The author may no longer write this service, so restore it as the system user. Delete the definition
+                # first: if the system user only overwrote it, the restored value would be attributed to the key's
+                # current author. Both writes are proposed in the same turn of the event loop, so that they share a log
+                # entry and the instance stays listed.
                 puts = (Put(key, value) for key, value in wanted.values.items())
                 again = Txn((unchanged(definition, 0),), (*deletes, *puts))
                 await asyncio.gather(

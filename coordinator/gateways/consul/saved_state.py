@@ -37,7 +37,7 @@ from coordinator.state.view import with_prefix
 FORMAT_VERSION = 1_000
 """The `Version` in our archives.
 
-Consul knows only 0 and 1, so it refuses the archive before it tries to load a state that it can't read.
+Consul only accepts the versions 0 and 1. This value makes Consul reject our archives, whose content it can't read.
 """
 PAGE_KEYS_MAX = 128
 PAGE_SIZE_BYTES = 128 * 1024
@@ -60,9 +60,12 @@ class SavedInstance(msgspec.Struct, array_like=True):
     values: dict[bytes, bytes]
     """The value of each of the instance's keys; see `stored_keys`."""
     owned: bool
-    """Whether this is a node's record written by the node's owner. It has the same effect if root writes it."""
+    """Whether this is a node's record that the node's owner wrote.
+
+    Root may restore such a record in the owner's place, without changing the record's effect.
+    """
     plain: bool
-    """Whether this is a service whose effect does not depend on who its author is."""
+    """Whether this is a service that can be restored as another user without changing its effect on other services."""
 
 
 class Saved(msgspec.Struct, array_like=True):

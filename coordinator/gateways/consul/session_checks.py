@@ -29,7 +29,7 @@ PERIOD_S = 0.25
 SERVICES = "checks_of"
 """The metadata key that lists the services to which a session's checks belonged when the session was created.
 
-The check ids alone are ambiguous, because other teams may use the same ids.
+The check ids alone are ambiguous, because other users may register the same ids for their own services.
 """
 
 
@@ -58,7 +58,10 @@ def _fault(found: dict[str, tuple[str, str]], record: Record) -> str:
 
 
 async def bind_checks(call: Call, system: User, record: Record) -> tuple[tuple[str, str], ...]:
-    """Returns the metadata of a new session. Raises ConsulError if one of its checks is missing or critical."""
+    """Returns the metadata that records which services a new session's checks belong to.
+
+    Raises ConsulError if one of the checks is missing or critical.
+    """
     if not _checks(record):
         return ()
     await call.read(catalog=True)
@@ -75,13 +78,18 @@ async def bind_checks(call: Call, system: User, record: Record) -> tuple[tuple[s
 
 
 async def bind_host(call: Call, system: User, record: Record) -> tuple[tuple[str, str], ...]:
-    """Like `bind_checks`, but for `serfHealth`. An agent that relays the request sends its name in `?host`."""
+    """Returns the metadata that makes a new session end when its host's agent fails. Raises ConsulError.
+
+    The result is empty unless the session depends on `serfHealth` and its host has an agent. An agent that relays the
+    request sends its host's name in `?host`.
+    """
     relayed = record.node.lower() == call.text("host").lower()
     if NODE_ALIVE not in record.node_checks or not (relayed or system.catalog.revision_of(NODES)):
         return ()
     await call.read(catalog=True)
     host = _host_of(system, record.node)
-    # Only trust a record that the host's owner wrote. Otherwise one team could end the sessions of another.
+    # Only trust a record that the host's owner wrote. Otherwise, a user could end other users' sessions by writing a
+    # failing record for their host.
     if host is None or not is_owned(system.node.state, host):
         if relayed:
             raise ConsulError(500, f"Missing check '{NODE_ALIVE}' registration")

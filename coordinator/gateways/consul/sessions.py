@@ -42,7 +42,10 @@ LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
 """A `LockDelay` below this number is read as seconds instead of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
-"""The size that `LongList` assumes for each session: it reflects the encoding time, not the real size."""
+"""The size per session from which `LongList` estimates its encoding work.
+
+The value is chosen to match the time that encoding takes, and is not the document's real size.
+"""
 AT_ONCE_MAX = 1_000
 """The maximum number of sessions that a listing filters without yielding to the event loop."""
 
@@ -99,7 +102,11 @@ class Sessions:
         return reply({"ID": uuid_of(id)})
 
     async def _require_node(self, call: Call, name: str) -> None:
-        """Raises ConsulError if a node is unknown, because a session could not end when such a node fails."""
+        """Raises ConsulError if the Consul node that a new session names is unknown.
+
+        The client expects the session to end when that node fails, but the failure of an unknown node can't be
+        detected.
+        """
         await call.read(catalog=True)
         members = (member.peer.name.lower() for member in call.node.members())
         if name not in members and not self._system.catalog.on_node(name):

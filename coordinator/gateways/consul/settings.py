@@ -18,8 +18,8 @@ class ConsulSettings(Section):
     """The settings of the Consul gateway."""
 
     consul_address: str = address(
-        "The address at which the node serves Consul's HTTP API. The TLS settings and `insecure` apply as they do to "
-        "`client_address`. If empty, the API is disabled.",
+        "The address at which the node serves Consul's HTTP API. It is secured like `client_address`: the same TLS "
+        "settings and the setting `insecure` apply. If empty, the API is disabled.",
         local_port=6,
     )
     consul_prefix: str = text(

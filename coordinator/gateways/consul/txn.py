@@ -91,7 +91,7 @@ async def txn(call: Call) -> web.Response:
     entries = Entries(call)
     result = await _run(call, EntryTxn((), tuple(_step(entries, each) for each in operations)))
     if result.problems:
-        # Consul checks for lock delays first, and then reports nothing else.
+        # As in Consul, if any operation fails because of a lock delay, report only those failures.
         delayed = [each for each in result.problems if each[1] is Problem.DELAYED]
         return _rolled_back(
             [
@@ -130,7 +130,7 @@ async def _operations(call: Call) -> list[KeyOperation]:
 
 
 def _mistake(operation: KeyOperation) -> str:
-    """Returns the error message for an operation that is invalid in any state, or else an empty string."""
+    """Validates an operation without looking at stored data. Returns an error message, or an empty string."""
     verb = operation.verb
     if not operation.key and verb not in ("delete-tree", "get-tree"):
         return "Must provide key"

@@ -2,7 +2,7 @@
 
 A Consul policy is stored as a role of the cluster. A Consul role is stored as a user, whose roles are the Consul role's
 policies. A token with policies gets such a user too. The ids of policies and roles are derived from the accounts'
-names, so the accounts alone decide what a token may do.
+names. A token's permissions depend only on the accounts.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ COUNT_MAX = 1_000
 LINKS_MAX = 16
 """The maximum number of policies and identities of one token or role."""
 ATTEMPTS_MAX = 3
-"""The maximum number of attempts if an account is deleted while a request starts to use it; see `sweeping.py`."""
+"""How often a request tries to use an account that the cleanup in `sweeping.py` may be deleting concurrently."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
@@ -190,7 +190,10 @@ def permissions_in(accounts: Accounts, roles: Iterable[str]) -> list[Sequence[Pe
 def combined_in(
     accounts: Accounts, roles: Collection[str], consul_prefix: str
 ) -> list[Sequence[Permission]]:
-    """Like `permissions_in`, but includes `global-management`, because in Consul other policies can restrict it."""
+    """Returns the permissions of each role like `permissions_in`, but also covers the policy `global-management`.
+
+    That policy can conflict with others, because in Consul a token's other policies can restrict it.
+    """
     management = [of_management(consul_prefix)] if ROOT in roles else []
     return [*permissions_in(accounts, roles), *management]
 
@@ -209,7 +212,7 @@ async def change(node: UserNode, *changes: AccountChange) -> None:
 
 
 async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
-    """Like `change`, but ignores the error if another request has already made the same deletion or added the role."""
+    """Proposes changes like `change`, but tolerates adding a role that exists, or deleting something that is gone."""
     for each in changes:
         try:
             await change(node, each)
@@ -238,7 +241,10 @@ async def _provide(node: UserNode, name: str) -> None:
 async def give_policies(
     node: UserNode, name: str, roles: Collection[str], note: tuple[bytes, bytes] | None = None
 ) -> None:
-    """Ensures that a user exists with exactly `roles`, even if the sweep deletes an identity's role meanwhile.
+    """Ensures that a user exists with exactly `roles`.
+
+    The sweep (`sweeping.py`) deletes the unused roles of Consul's service and node identities. If it deletes one of
+    `roles` during this call, the role is created again.
 
     `note` is a key and value to write together with the roles; see `SetRoles`. Raises RequestError.
     """
@@ -267,7 +273,7 @@ async def give_policies(
 
 
 async def wait_for_sweep(node: UserNode) -> None:
-    """Waits until this member has applied any deletion that the sweep has already proposed. Raises RequestError.
+    """Waits until this member has applied the deletions that `sweeping.py` has proposed so far. Raises RequestError.
 
     This function proposes an empty write, because a read does not wait for log entries that are not committed yet. The
     write is made as the system user, so that it can't fail because of the caller's quota.

@@ -1,7 +1,7 @@
 """Lets tokens with Consul's rules `acl` and `operator` use the Consul endpoints that otherwise need the role root.
 
-These rights count only if they come from a Consul policy. So a user who may write all keys does not become an
-administrator.
+The two rules are stored as permissions on special keys. Such a permission counts only if it comes from a Consul policy.
+Otherwise, any user who may write all keys would become an administrator.
 """
 
 from __future__ import annotations
@@ -42,8 +42,9 @@ async def serve(route: Route, call: Call) -> web.StreamResponse:
     node, needed = call.node, _needed_for(route)
     if needed is None or node.rights.root or not _has(node, *needed):
         return await route.handler(call)
-    # The endpoint runs as root, so it does not check the caller itself. Check here, but only after receiving the body
-    # and catching up: the caller can delay its body, and this member may have missed a revocation.
+    # The endpoint runs as root, so the caller's permission must be checked here. Receive the body first, because a
+    # caller could delay it until after a revocation. Also catch up with the leader, because this member may not have
+    # applied a revocation yet.
     await call.body()
     await node.read(local=False, min_revision=0, deadline=call.deadline)
     call.caller.check()

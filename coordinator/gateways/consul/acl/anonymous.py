@@ -1,7 +1,7 @@
 """Consul's anonymous token, which applies to callers who send no token. It is only stored while it has policies.
 
-Its stored hash matches no secret. So the token works only in Consul's API, and members of older releases refuse
-callers who send no token.
+No secret that a client can send matches the token's stored hash. The token therefore applies only where this gateway
+selects it: other APIs, and members of older releases, still refuse callers without a token.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ def secret_of(call: Call) -> str:
 def refuse_reader(call: Call) -> None:
     """Raises RequestError if the caller uses the anonymous token, and that token may not write any key.
 
-    This guards writes that every other token may make, such as creating a session.
+    Some writes, such as creating a session, are open to every valid token. This function keeps a read-only anonymous
+    token from making them.
     """
     if secret_of(call) == SECRET and not call.node.rights.ranges(Access.WRITE):
         raise call.node.refusal(None)

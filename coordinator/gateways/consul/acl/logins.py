@@ -33,7 +33,7 @@ from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
-"""The numbers of tokens and roles that logins must leave unused, so that root can still create both."""
+"""Logins stop this far below the cluster's limits on tokens and roles, so that root can still create both."""
 
 
 class Login(Document):
@@ -92,8 +92,8 @@ class Logins:
             raise refused("there is no such auth method")
         job = verified, login.bearer_token, method.trust(), self._system.clock.now_s()
         try:
-            # Limit the wait for a worker too: the workers may be busy for a long time, and other logins are queued
-            # behind this login.
+            # The timeout includes the wait for a free worker process. A long wait would hold up the logins that are
+            # queued behind this login.
             async with asyncio.timeout(methods.CHECKING_S_MAX):
                 found = await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
         except TimeoutError:
@@ -147,7 +147,8 @@ class Logins:
         expires_ms = tokens.after(method.max_token_ttl, system.clock.now_ms())
         found, secret = await tokens.add(system, id, user, roles, wanted, expires_ms)
         if methods.method_named(system, method.name) != method:
-            # Remove the new token here, because a concurrent deletion of the method may have missed it.
+            # The auth method was changed or deleted during this login. Remove the new token, because a deletion of the
+            # method only removes the tokens that existed at the time.
             await tokens.remove(system, found)
             raise refused("the auth method has just changed")
         return found, secret

@@ -137,7 +137,7 @@ def _document(node: UserNode, account: str) -> dict[str, Any] | None:
 
 
 def method_named(node: UserNode, name: str) -> Method | None:
-    """Returns the auth method with this name, or None if it is missing or does not match its seal."""
+    """Returns the auth method with this name, or None if it is missing or was tampered with; see `sealed.py`."""
     found = _document(node, METHOD + name) if NAME.fullmatch(name) else None
     return None if found is None else convert(Method, found)
 
@@ -148,7 +148,7 @@ def rules_of(node: UserNode, method: str = "") -> list[str]:
 
 
 def rule_in(node: UserNode, account: str) -> BindingRule | None:
-    """Returns the binding rule that an account represents, or None if it is missing or does not match its seal."""
+    """Returns the binding rule that an account represents, or None if the rule is missing or was tampered with."""
     return None if (found := _document(node, account)) is None else convert(BindingRule, found)
 
 
@@ -226,8 +226,9 @@ async def delete_method(call: Call) -> web.Response:
         node = (
             call.node.as_root()
         )  # Continue as root, because the caller's own token may be deleted here.
-        # Delete the binding rules first, so that no login can add a token, and a later method with this name inherits
-        # no rules. Delete the method after its tokens, so that an interrupted deletion does not look finished.
+        # Delete the binding rules first. Without rules, no login can create another token, and a later method with this
+        # name starts empty. Delete the method only after its tokens, so that an interrupted deletion leaves the method
+        # visible and can be repeated.
         with mapped.in_steps():
             for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
                 for account in accounts:

@@ -1,8 +1,10 @@
 """Translates the rules of a Consul policy to permissions. Rules that permissions can't express are refused.
 
-In Consul the rule with the longest matching name decides, whereas our permissions only add up. So within one policy,
-the range of a narrower rule is cut out of the wider rules. That can't be done across policies, because tokens combine
-policies freely; `require_additive` refuses combinations in which one policy would have to restrict another.
+In Consul, the rule with the longest matching name decides, so a narrow rule can restrict a wide rule. Our permissions
+can only grant access. To get the same effect, the narrow rule's key range is cut out of the wide rule's range.
+
+This only works within one policy, because each token may combine different policies. `require_additive` therefore
+refuses a combination in which one policy would have to restrict another.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ RULES_MAX = 256
 AGENTS = b"/system/agents/"
 """The prefix of the keys that stand for agents. It is followed by the portable name of the agent's host.
 
-A permission for such a key is a permission for that agent. The key itself is never stored.
+These keys are never stored. They only appear in permissions, where access to the key means access to the agent.
 """
 ACL, OPERATOR = ROOT + b"rights/acl", ROOT + b"rights/operator"
 """The keys whose permissions stand for the rules `acl` and `operator`; see `administration.py`."""
@@ -41,7 +43,10 @@ _WITHOUT_FUNCTION = ("keyring", "mesh", "peering")
 _ENTERPRISE = ("namespace", "namespace_prefix", "partition", "partition_prefix")
 """The blocks of a policy that only Consul Enterprise supports. They are ignored, as in Consul's free edition."""
 _FOLDERS = {"event_prefix": ROOT + b"events/", "query_prefix": ROOT + b"queries/"}
-"""The key prefixes of `events.py` and `prepared_queries.py`, repeated so that a worker need not import them."""
+"""The key prefixes of events and prepared queries.
+
+They are repeated here, so that a worker process need not import `events.py` and `prepared_queries.py`.
+"""
 _NODES = with_prefix(f"{services.ROOT}{services.NODES}/".encode())
 _SERVICE_PREFIX = re.compile(r"[A-Za-z0-9_.-]{0,63}")
 _NODE_PREFIX = re.compile(r"[A-Za-z0-9._-]{0,100}")
@@ -179,9 +184,9 @@ def _of_purpose(purpose: purposes.Purpose, name: str) -> Iterator[tuple[Selector
 
 
 def _without_nodes(every: Selector) -> list[Selector]:
-    """Removes the records of nodes from a range of services.
+    """Returns a key range of services without the keys of Consul nodes, which are stored as a special service.
 
-    A user who could write both all services and those records would own every machine.
+    Otherwise, a rule that allows writing all services would also allow taking over every Consul node.
     """
     if not _NODES.key.startswith(every.key):
         return [every]
@@ -200,7 +205,7 @@ def _range(keys: Selector) -> _Range:
 def _remaining(reach: _Reach, others: Iterable[_Reach]) -> Iterator[tuple[Selector, Access]]:
     """Yields a rule's grants, minus the ranges of narrower rules that allow less.
 
-    Each narrower rule yields the grants for its own range.
+    The ranges that are cut out get their grants from separate calls for the narrower rules.
     """
     narrower = [(other, taken) for other in others if (taken := other.takes_from(reach))]
     if narrower or not reach.access:

@@ -32,7 +32,10 @@ from coordinator.work.workers import Workers
 RULES_SIZE_BYTES_MAX = 64 * 1024
 READING_S_MAX = 5.0
 DOCUMENT_SIZE_BYTES = 16 * 1024
-"""The size that `LongList` assumes for a policy or role: it reflects the encoding time, not the real size."""
+"""The size per policy or role from which `LongList` estimates its encoding work.
+
+The value is chosen to match the time that encoding takes, and is not the document's real size.
+"""
 CHANGED = "These permissions were changed in another way: see `coordctl role get`"
 """The text shown instead of a policy's rules if they no longer match its permissions.
 
@@ -105,8 +108,9 @@ class Policies:
             if error.status is Status.UNAVAILABLE:
                 raise
             stated = None
-        # Show the rules only if they match the stored permissions. A user other than root may have changed their text,
-        # and an administrator's client would activate that text by writing it back.
+        # Show the rules' text only if it matches the stored permissions, because a user other than root may have
+        # tampered with it. If an administrator then read the policy and saved it again, the tampered rules would take
+        # effect.
         true = stated is not None and stored in (stated, _as_before_agents(stated))
         document["Rules"] = rules if true else CHANGED
         return await call.respond(Answer(document, index=index))

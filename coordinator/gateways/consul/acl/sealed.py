@@ -1,8 +1,8 @@
 """Stores auth methods and binding rules as documents that only root can change.
 
-Each document is stored in a key. Other users may be able to write that key, even to restore an earlier value. But only
-root can change a role. So a document is valid only while a role contains its hash, which is called the document's
-*seal*.
+Each document is stored in a key, which users other than root may be able to overwrite. To detect that, the document's
+hash is stored in a role, which only root can change. This hash is called the *seal*. A document that does not match its
+seal is ignored, even if it is an earlier version that was once valid.
 """
 
 from __future__ import annotations

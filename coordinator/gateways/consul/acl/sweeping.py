@@ -2,10 +2,10 @@
 
 This is only housekeeping: no access check relies on it.
 
-A request on any member may begin to use an account just as the sweep deletes it, and the deletion of an account can't
-be made conditional. So the leader proposes a deletion only if no committed entry uses the account. A request whose
-write was committed later waits for such a deletion (`accounts.wait_for_sweep`), and creates the account again before it
-replies.
+This cleanup, the *sweep*, can race with a request that starts to use an account, because accounts have no conditional
+delete. Two rules make the race harmless. First, the leader applies all committed log entries before it decides to
+delete an account. Second, a request that starts to use an account waits until all deletions proposed so far are applied
+(`accounts.wait_for_sweep`). If the account is gone by then, the request creates it again before replying.
 """
 
 from __future__ import annotations
@@ -37,9 +37,11 @@ async def sweep_for_ever(system: UserNode) -> None:
 
 
 async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> None:
-    """Removes the tokens that have expired both by the wall clock and by their measured age.
+    """Removes expired tokens.
 
-    A token that has only expired by the wall clock is kept, so that it works again if a wrong clock is corrected.
+    The wall clock may be wrong, so a past expiry time is not enough. The token must also have existed for its whole
+    lifetime, measured as elapsed time. A token that expired early because of a wrong clock therefore works again once
+    the clock is corrected.
 
     `seen_at` records when earlier calls first saw each token. This function updates it.
     """
@@ -48,8 +50,8 @@ async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> No
     def is_over(token: ApiToken) -> bool:
         gone.discard(token)
         age_ms = (loop.time() - seen_at.setdefault(token, loop.time())) * 1000
-        # A token has no revision from which a new leader could tell its age. So use the age of the user that was
-        # created for the token, if there is such a user.
+        # A new leader has only just seen the token, and would underestimate its age. If a user was created for the
+        # token, that user's creation revision gives a better estimate.
         if (user := system.state.accounts.user(mapped.TOKEN + token.id)) is not None:
             age_ms = max(age_ms, system.ages.age_ms(user.created_revision + 1))
         lived = age_ms >= token.expires_ms - token.created_ms
@@ -63,7 +65,8 @@ async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> No
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     """Deletes the accounts in `unused_before` that are still unused, and returns all accounts found unused.
 
-    An account must be unused in two sweeps, because a new account is not used immediately.
+    An account is only deleted if two consecutive sweeps find it unused. This spares an account that a request has just
+    created and is about to use.
     """
     accounts, slicer = system.state.accounts, TimeSlicer(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision

@@ -1,7 +1,7 @@
 """The endpoints `acl/token…` and `acl/bootstrap`, for the cluster's API tokens.
 
-Every token acts as a user of the cluster. That is either a user created for the token, which has the token's policies;
-or the user that stands for the token's Consul role; or an existing user that the token names.
+Every token acts as a user of the cluster. A token with policies gets a dedicated user, which has those policies. A
+token with a Consul role acts as the user that stores the role. A token can also name an existing user.
 """
 
 from __future__ import annotations
@@ -42,9 +42,15 @@ from coordinator.state.model import ApiToken
 from coordinator.work.steps import TimeSlicer
 
 DOCUMENT_SIZE_BYTES = 2048
-"""The size that `LongList` assumes for a token: it reflects the encoding time, not the real size."""
+"""The size per token from which `LongList` estimates its encoding work.
+
+The value is chosen to match the time that encoding takes, and is not the document's real size.
+"""
 FROM_LOGIN = "token created via login ({})"
-"""The start of the description of a token from a login. No other field of a token records its auth method."""
+"""The prefix of the description of a token that a login has created.
+
+This prefix is the only record of the token's auth method.
+"""
 BOOTSTRAP_ID = "00000000-0000-0000-0000-0000000000b0"
 """The fixed id of the bootstrap token. Token ids are unique, so only one of several bootstrap requests succeeds."""
 NOT_ENFORCED = "ACLs are NOT ENFORCED yet: everybody may do everything until `coordctl auth enable`"
@@ -103,7 +109,10 @@ async def _wanted(call: Call) -> NewToken:
 
 
 def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]]:
-    """Like `user_for`, but a token's only policy or role may also be the name of an existing user to act as."""
+    """Returns a token's user and that user's roles like `user_for`, but also accepts an existing user.
+
+    If the request links exactly one policy or role, and none has that name, the name is looked up as a user.
+    """
     accounts, identities = (
         call.node.state.accounts,
         wanted.identities(call.settings.consul_datacenter),
@@ -162,8 +171,8 @@ async def bootstrap(call: Call) -> web.Response:
         raise ConsulError(403, "Permission denied: ACL bootstrap no longer allowed")
     secret = decode(Bootstrap, await call.body() or b"{}").bootstrap_secret
     wanted = NewToken(description="Bootstrap Token (Global Management)", secret_id=secret)
-    # The token gets its own user. It can't use the user root: that user may not exist yet, and could never get a
-    # password if it were added here without one.
+    # Give the token a dedicated user, because the user root may not exist yet. If this request created root without a
+    # password, root could never be given a password later.
     found, secret = await add(call.node, BOOTSTRAP_ID, TOKEN + BOOTSTRAP_ID, [ROOT], wanted, 0)
     log.warning("a bootstrap token was created", note=NOT_ENFORCED)
     # Put the warning into the description, because `consul acl bootstrap` prints no headers or extra fields.
@@ -190,7 +199,8 @@ async def add(
     with mapped.in_steps():
         if node.state.accounts.user(user) is None:
             return await attempt()
-        # An interrupted request has left the user without a token, so the sweep may be about to delete the user.
+        # The user already exists, left behind without a token by an interrupted request. The cleanup in `sweeping.py`
+        # may be about to delete this user. If it does, create the user and the token again.
         try:
             added = await attempt()
             await mapped.wait_for_sweep(node)
@@ -249,8 +259,8 @@ async def update(call: Call) -> web.Response:
             await remove(call.node, (before, token))
             return reply(document_of(call, (user, anonymous.TOKEN)))
         stays = user == before and accounts.token(token.id) is not None
-        # The rights change in a single step. Change the description first, because the caller may be taking rights away
-        # from its own token.
+        # Change the description before the rights. A caller who reduces the rights of its own token might not be
+        # allowed to change the description afterwards.
         if stays and changed != token:
             await replacements.make(call.node, ReplaceToken(user, changed))
         if user == TOKEN + token.id:

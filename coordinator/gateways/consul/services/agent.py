@@ -1,4 +1,8 @@
-"""The read-only endpoints `agent/…`. On a cluster node, they describe the caller's Consul node (its host)."""
+"""The read-only endpoints `agent/…`, for programs that call a cluster node directly.
+
+In Consul, these endpoints describe the machine on which the agent runs. Here they describe the machine from which the
+request comes. Consul calls such a machine a node.
+"""
 
 from __future__ import annotations
 
@@ -65,8 +69,8 @@ class Agent:
             found = [instance for instance in found if instance.full_id == wanted]
         if not rights.root:
             found = list(filter(readable, found))
-        # If several teams use the same id, replies show the first instance. So put the instances that the caller may
-        # change first.
+        # Users with separate rights may have registered the same id for different services. A reply only shows the
+        # first instance with each id, so put the instances that the caller may change first.
         found.sort(key=lambda instance: (not may_change(rights, instance), *instance.claim))
         return Listing(found, records_of(catalog, found), 0, ())
 

@@ -120,8 +120,8 @@ class Catalog:
                 taken: set[str] = set()
                 ranked = sorted(listing.instances, key=lambda instance: instance.claim)
                 for service in _services(call, node, listing._replace(instances=ranked)):
-                    # Prefix a duplicate id with its service. Ids from other interfaces, or from different teams, are
-                    # only unique within a service.
+                    # Prefix a duplicate id with its service. Two services can share an id if they were registered
+                    # through other APIs, or by users with separate rights.
                     key = f"{service.service}/{service.id}" if service.id in taken else service.id
                     taken.add(key)
                     yield (key, service) if matches(service) else None
@@ -243,8 +243,8 @@ def _nodes(call: Call, listing: Listing) -> Iterator[replies.Node | None]:
 def _services(call: Call, node: replies.Node, listing: Listing) -> Iterator[replies.Service]:
     for instance in listing.services():
         service = replies.service_of(instance, own_of(instance), call.settings.consul_datacenter)
-        # Clients use the node's address if a service has none. Another team may have set the node's address, so show
-        # the instance's address if the two differ.
+        # Clients use the node's address if a service has none. Another user may have given the node a different address
+        # than this instance has. In that case, state the instance's address explicitly.
         at_node = service.address or instance.address == node.address
         yield service if at_node else replace(service, address=instance.address)
 

@@ -91,6 +91,6 @@ class CoordinateEndpoints:
 
 
 async def datacenters(call: Call) -> web.Response:
-    """Returns the only datacenter without coordinates, because the servers are not part of a WAN pool."""
+    """Lists the cluster's datacenter. Its list of coordinates is empty, because there is no WAN to measure."""
     datacenter = call.settings.consul_datacenter
     return reply([{"Datacenter": datacenter, "AreaID": "wan", "Coordinates": []}])

@@ -124,7 +124,8 @@ def _ttl(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
     if check.ttl <= 0:
         raise _invalid("TTL must be > 0 for TTL checks")
     most = min(limits.session_ttl_ms_max, DAY_MS)
-    # The limit does not apply to an agent, whose own timer uses the requested TTL instead of a session.
+    # The cluster implements a check's TTL with a session, so the maximum session TTL applies. An agent uses its own
+    # timer instead, and can therefore accept any TTL.
     if check.ttl.ms > most and origin.address:
         raise _invalid(f"TTL must be at most {most // 1000}s, unless the host has an agent")
     return {"kind": TTL, "ttl_ms": max(min(check.ttl.ms, most), limits.session_ttl_ms_min, 500)}
@@ -208,7 +209,11 @@ def _place(text: str, origin: Origin, *, tls: bool) -> dict[str, Any]:
 
 
 def _server_name(given: str | None, host: str, *, tls: bool) -> dict[str, str]:
-    """Returns `server_name` if `host` replaces the loopback name `given`, so that TLS still verifies `given`."""
+    """Returns the field `server_name` for a TLS check whose target was rewritten, or else no field.
+
+    A loopback target (`given`) may have been replaced by the caller's address (`host`). The certificate must still be
+    verified against the original name.
+    """
     return {"server_name": given} if tls and given in LOOPBACK_HOSTS and given != host else {}
 
 

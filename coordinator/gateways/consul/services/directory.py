@@ -28,9 +28,10 @@ class Listing(NamedTuple):
 
     instances: Sequence[Instance]
     records: Mapping[tuple[str, str], Instance]
-    """The records of the instances' nodes, keyed by node name and by a service to which the record applies.
+    """Maps `(node name, service)` to the node's record, which stores the node's address, metadata and checks.
 
-    The service EVERY means that the record applies to all listed services of its node.
+    A record need not apply to every service on its node. If it applies to all listed services, it is also stored under
+    `(node name, EVERY)`.
     """
     revision: int
     """The revision that the reply reports as its Consul index."""
@@ -96,7 +97,10 @@ class Directory:
     def __init__(
         self, visible: UserCatalog, system: UserCatalog, members: Sequence[Peer] = ()
     ) -> None:
-        """Reads the records of nodes from `system`, because a user who sees an instance may also see its node."""
+        """`visible` is the catalog with the user's rights, and `system` is the unrestricted catalog.
+
+        Node records are read from `system`, because a user who sees an instance may also see its node.
+        """
         self._visible = visible
         self._system = system
         self._members = members
@@ -113,8 +117,8 @@ class Directory:
 
         If the service has no instances, its proxies are returned instead.
 
-        Set `calling` if the client wants addresses to call. Proxies then replace the instances if `audience` is meant
-        to use proxies.
+        Set `calling` if the client wants addresses to send requests to. If the service has proxies for clients in
+        `audience`, the result then contains those proxies instead of the instances.
         """
         service, visible = portable_service(name), self._visible
         split = [*map(split_tag, tags)]
@@ -129,8 +133,8 @@ class Directory:
         if wanted := set(map(str.lower, tags)):
             instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
         records = records_of(self._system, instances)
-        # The index never decreases, because a node's record is only deleted together with a change of the node's
-        # instances.
+        # The revision of the nodes counts only while some of these instances have node records. Deleting the last
+        # record still can't lower the index, because the same write also changes the node's instances.
         index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
 
@@ -156,7 +160,8 @@ class Directory:
             found = self._visible.service(name)
             instances += self._visible.endpoints(name) if external and not found else found
         if not self._visible.shows(EVERY):
-            # The index of a partial view depends on the records, so they must be found now instead of in `steps`.
+            # If the user sees only some services, the index depends on the records of their nodes. So look up the
+            # records now, instead of deferring that to `Listing.steps`.
             return self._of_all_services(instances)
         records: dict[tuple[str, str], Instance] = {}
         steps = self._find_later(self._system.service(NODES), instances, records)
@@ -168,7 +173,7 @@ class Directory:
         instances: Sequence[Instance],
         records: dict[tuple[str, str], Instance],
     ) -> Iterator[None]:
-        """Runs `_find_records` on `stored`, the node records from the same revision as `instances`."""
+        """Fills `records` in steps. `stored` has all node records, read at the same revision as `instances`."""
         by_id: dict[str, Instance] = {}
         for part in slices(stored):
             by_id.update((record.id, record) for record in part)

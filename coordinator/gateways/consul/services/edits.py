@@ -128,9 +128,10 @@ class Draft:
         self.own = replace(self.own, checks=self.own.checks | {name: check.own})
 
     def pass_to(self, fields: Registration) -> None:
-        """Ends the drain and discards the results of probes, if `fields` describe a new run of the program.
+        """Resets the instance's health if `fields` show that a new process has replaced the registered process.
 
-        A new run has another address, port or version. Raises RequestError.
+        A new process is recognized by a different address, port or version. It inherits neither the status `draining`
+        nor the results of probes. Raises RequestError.
         """
         kinds = {name: check.get("kind") for name, check in self.checks.items()}
         probes = {n for n, kind in kinds.items() if not keeps_result(kind, kind, new_run=True)}
@@ -163,7 +164,7 @@ class Draft:
 
     @property
     def active(self) -> bool:
-        """Whether this draft of a node's record affects the health of the node's services, by checks or state."""
+        """Whether this node record affects the health of the node's services: it has checks, or is not passing."""
         return not self.removed and bool(self.checks or self.state.status != "passing")
 
 
@@ -194,8 +195,8 @@ class NodeEdit:
     def is_guest(self, service: str) -> bool:
         """Returns whether the user only registers a service on a node that belongs to somebody else.
 
-        That is the case if the user may not change the node's record, and the node address in the request equals the
-        address that already applies to `service`.
+        Two conditions must hold. The user has no permission to change the node's record. And the request names the node
+        address that `service` would get anyway.
         """
         put = Put(definition_key(*self._pair), b"")
         user = self._user
@@ -207,8 +208,9 @@ class NodeEdit:
     def _trusts(self, instance: Instance) -> bool:
         """Returns whether the user may safely rewrite an instance's stored definition in its own name.
 
-        That is safe if the rights of the definition's author cover every service on this node that the user's rights
-        cover; see `ownership.includes`. Otherwise the author's content would gain influence through the user's rights.
+        A definition can affect the services that its author has rights to, and rewriting it makes this user the author.
+        Content from a less privileged author could then affect more services than before. So the current author's
+        rights on this node must include all of this user's rights; see `ownership.includes`.
         """
         authority = ownership.authority_of(self._state, instance)
         return ownership.includes(authority, self._user.rights, self._pair[1])
@@ -232,7 +234,8 @@ class NodeEdit:
         """Returns the draft of a service or of the node's record.
 
         Returns None if this request has removed the instance, or if a service has no Consul data. The draft of the
-        record starts blank if the stored record has no Consul data, or fails the test `_trusts`.
+        record starts blank if the stored record has no Consul data, or comes from a less privileged author (see
+        `_trusts`).
         """
         pair = instance.service, instance.id
         if pair not in self._drafts:
@@ -258,8 +261,9 @@ class NodeEdit:
     ) -> Draft | None:
         """Returns the first draft that `fits`, looking at existing drafts and then at `candidates`.
 
-        Different teams may use the same ids, so the user's own instances are preferred. Set `taking` if the id is about
-        to move to another instance; a candidate then counts only if the user may change it and `_trusts` it.
+        Several users may have registered the same id, so this user's own instances are preferred. Set `taking` if the
+        request will take the id away from the instance that is found. Candidates are then skipped unless the user may
+        change them and `_trusts` returns True for them.
         """
         rights, known = self._user.rights, set(self._drafts)
 
@@ -398,8 +402,8 @@ class NodeEdit:
     def finish(self) -> list[Draft]:
         """Returns all drafts that the request must write.
 
-        First, each service among them gets the node's address, and an alias check if the node's record affects its
-        health.
+        Before that, the drafts of services are updated from the node's record. Each gets the node's address. If the
+        record affects their health, each also gets an alias check that mirrors the node's health.
         """
         record = self._drafts.get(self._pair)
         if record is not None:
@@ -443,8 +447,9 @@ class Editor:
             restated or any(draft.fields.service == NODES for draft in drafts)
         ):
             return
-        # Update the node's services to match its record. Each service is written separately, in the name of its own
-        # author. So no author gains rights, and a service that can't be written doesn't block the others.
+        # Update the node's services to match its record. Write each service as its current author, because writing it
+        # as the caller could widen the effect of its definition. Use separate transactions, so that one refused service
+        # doesn't block the others.
         await system.catalog.reach(state.revision, call.deadline)
         outdated = list(NodeEdit(system, call.node, node, "").outdated())
         counts = Counter(instance.service for instance in outdated)
@@ -470,8 +475,8 @@ class Editor:
     async def _restate(self, call: Call, machine: str) -> bool:
         """Rewrites the node's record unchanged, if the caller wrote it and has lost rights since.
 
-        The record's effect is then limited to the caller's present rights; see `ownership.must_restate`. Returns
-        whether the record was written.
+        A record keeps affecting the services that its author had rights to when writing it. Writing it again limits it
+        to the caller's present rights; see `ownership.must_restate`. Returns whether the record was written.
         """
         state, user = self._system.node.state, call.node
         if (record := state.get(definition_key(NODES, machine))) is None:
@@ -489,9 +494,9 @@ class Editor:
     ) -> None:
         """Changes the health of a service, with the authority of the node's owner. Raises RequestError.
 
-        `change` is called with True for the node's instances that have both `id` and the service name `name`. If there
-        is none, it is called with False for the other instances with that id, because one of them may be the same
-        service under a former name.
+        `change` gets a draft, and whether the draft belongs to the service `name`. It is normally called for the node's
+        instances that match both `id` and `name`. If none matches, the service may have been renamed, so `change` is
+        called for all of the node's instances with `id`.
         """
 
         def apply(instance: Instance, edited: NodeEdit) -> None:

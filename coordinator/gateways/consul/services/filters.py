@@ -1,7 +1,7 @@
 """Evaluates Consul's `filter` expressions, such as `"blue" in Service.Tags and Service.Meta.stage != test`.
 
-Selectors are checked against the class of the reply. A selector that passes through a list matches if any item of the
-list matches.
+A selector is a path of fields, such as `Service.Tags`. The fields must exist in the class of the reply's items. If the
+path leads through a list, a comparison is true if it is true for any element.
 """
 
 from __future__ import annotations

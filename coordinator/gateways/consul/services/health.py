@@ -73,8 +73,8 @@ class Health:
         shared = own.widened(call.catalog.settings(service).proxies)
         response = await answer(shared)
         if shared != own and own.widened(call.catalog.settings(service).proxies) == own:
-            # The client has become a proxy of the service while it waited in the query shared by ordinary callers, so
-            # it needs a different answer.
+            # The client was declared a proxy of this service while its query was blocked. The answer above is meant for
+            # the service's ordinary callers, so compute the answer for a proxy instead.
             return await answer(own)
         return response
 

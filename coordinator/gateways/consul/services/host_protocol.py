@@ -12,9 +12,13 @@ from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.services.requests import CatalogCheck, CatalogService
 
 HOST = "coordinator/host"
-"""PUT writes a `HostedNode`, and returns its mark (see `Pulse.marks`). DELETE removes the host and its services."""
+"""The path for an agent's host.
+
+PUT writes a `HostedNode`, and returns a checksum of the stored entry; see `Pulse.marks`. DELETE removes the host and
+its services.
+"""
 SERVICE = "coordinator/service"
-"""PUT writes a `HostedService`, and returns its mark. DELETE removes the service in the parameter `id`.
+"""PUT writes a `HostedService`, and returns its checksum. DELETE removes the service in the parameter `id`.
 
 The parameter `failed` says that the service is removed because a check was critical for too long.
 """
@@ -48,7 +52,7 @@ FOLLOWED = "X-Coordinator-Followed"
 HOSTS = "X-Coordinator-Hosts"
 ADDRESSES_MAX = 64
 PARTIAL = "X-Coordinator-Partial"
-"""The header of a negative DNS answer that did not consider all services, for lack of rights."""
+"""The header that marks a negative DNS answer as uncertain, because missing permissions may hide the name."""
 
 CONTROL, LOG = "\0control", "\0log"
 """Special names in a RIGHTS request, which ask whether the caller may control the agent or read its log.

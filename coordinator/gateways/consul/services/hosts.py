@@ -125,8 +125,8 @@ class Hosts:
                 service.tags = list(old.fields.tags)
             maintained = old is not None and old.own.maintained
             draft = node.register(service.service, service)
-            # Prefer the stored value of `maintained`. `old` is None if the service was last written with a token that
-            # had fewer rights than the caller, or that is no longer known.
+            # Read `maintained` from the stored instance if possible, because `old` can be None for an existing service.
+            # That happens if the service was last written with a less privileged or deleted token.
             if draft.before is not None and (before := own_of(draft.before)) is not None:
                 maintained = before.maintained
             _follow(node, draft, wanted, maintained)
@@ -143,8 +143,9 @@ class Hosts:
                 raise ConsulError(409, f'The agent of "{call.name}" has not joined')
             given = {check_name(check.check_id): check for check in wanted.checks if named}
             for name, check in given.items():
-                # It is safe to skip a new check if the service already has the maximum number. Some of its stored
-                # checks are then no longer run by the agent, and the loop below makes these critical.
+                # Skip a new check if the service already has the maximum number of checks. This can't hide a failure:
+                # the agent has the same maximum, so it must have dropped one of the stored checks. The loop below marks
+                # that check as critical.
                 room = len(draft.own.checks) < CHECKS_MAX - 1
                 if name not in draft.own.checks and room and not is_reserved(check.check_id):
                     draft.declare(written(replace(check, notes="", definition={}), check.type))
@@ -205,12 +206,14 @@ class Hosts:
                 call.node, TTL_SESSION, result.session, ttl_ms, call.deadline, periodic=True
             )
         if not session:
-            # No renewal has proved that this node is up to date, so do a linearizable read.
+            # A successful session renewal proves that this node is in contact with the leader. No session was renewed,
+            # so do a linearizable read instead.
             await call.read(catalog=True)
         marks = self._marks(call)
         state = self._system.state
-        # Omit the host's mark to make the agent write the record again. That is also needed if the record has no
-        # effect, for example because it was written before the agent's user existed.
+        # The agent writes its host's record again if the reply has no checksum for the host. Omit the checksum if the
+        # record or its session is gone. Also omit it if the record does not count as written by the host's owner, for
+        # example because the agent's user was created later.
         if not (session and record and ownership.is_owned(state, record)):
             marks.pop("", None)
         pulse = protocol.Pulse(
@@ -337,8 +340,8 @@ async def remove_lost(acting_as: Callable[[str], User]) -> None:
 
     def if_lost(id: str, node: NodeEdit) -> list[Draft]:
         record = catalog.instance(NODES, id)
-        # Only trust a record that the host's owner wrote. Another user's record must not remove the services of all
-        # teams.
+        # Only trust a record that the host's owner wrote. Otherwise, another user could write a failing record to have
+        # everybody's services on this host removed.
         lost = record is not None and is_lost(record) and ownership.is_owned(member.state, record)
         return node.everything() if lost else []
 

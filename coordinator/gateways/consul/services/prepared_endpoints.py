@@ -42,7 +42,10 @@ _ALL = with_prefix(stored.QUERIES)
 _SESSIONS = with_prefix(RECORDS)
 _NOT_FOUND = "Query not found"
 SWEPT_MAX = 32
-"""The maximum number of queries that one request deletes to make room, among those whose sessions have ended."""
+"""The maximum number of obsolete queries that one request deletes to make room for a new query.
+
+A prepared query becomes obsolete when its session ends.
+"""
 
 
 class PreparedEndpoints:

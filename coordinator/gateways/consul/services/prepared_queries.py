@@ -169,7 +169,10 @@ class PreparedQueries:
         self._node = system.node
         self._catalog = system.catalog
         self._keys: dict[bytes, list[bytes]] = {}
-        """An index for finding queries by id. It maps the start of a stored value, up to `_ID_END`, to its keys."""
+        """An index for finding queries by id.
+
+        The JSON of a stored query begins with its id. This dict maps that beginning to the keys whose values have it.
+        """
         self._watcher: Watcher | None = None
 
     def stored(self) -> Sequence[KeyValue]:
@@ -200,7 +203,10 @@ class PreparedQueries:
         return next((kv for kv in map(self._node.state.get, keys) if self.read(kv)), None)
 
     def _index(self) -> None:
-        """Rebuilds the index by id. The watch only shows when the index is outdated, so its events are never read."""
+        """Rebuilds the index that finds queries by id, and starts a watch on the stored queries.
+
+        The watch's events are never read. A pending event only tells `with_id` that the index is outdated.
+        """
         if self._watcher is not None:
             self._watcher.stream.close()
         self._keys = {}

@@ -71,7 +71,7 @@ def mapping(
 
 
 def using(call: Call, service: str) -> AbstractContextManager[None]:
-    """Returns the context in which the caller counts as a subscriber of a service."""
+    """Returns a context manager that records the caller as a subscriber of a service."""
     address = call.caller.peer
     if hdrs.X_FORWARDED_FOR in call.request.headers:
         with suppress(ConsulError):
@@ -80,7 +80,10 @@ def using(call: Call, service: str) -> AbstractContextManager[None]:
 
 
 def near_of(call: Call, default: str = "") -> str:
-    """Returns the node by whose distance the reply is sorted, or an empty string if no sorting is requested."""
+    """Returns the node that the parameter `near` names, or an empty string if no sorting is requested.
+
+    The reply's items are sorted by their distance from that node.
+    """
     near = call.text("near") or default
     return (call.text("host") or node_name(call.address)) if near in ("_agent", "_ip") else near
 
@@ -103,8 +106,8 @@ async def query(
 ) -> web.Response:
     """Answers a query that may block. The encoded reply is cached until the query's result changes.
 
-    The caller counts as a subscriber of the service `uses`, which may be EVERY. `audience` must be the audience that
-    `find` uses.
+    If `uses` is a service name, or EVERY for all services, the caller is recorded as a subscriber of that service.
+    `audience` becomes part of the cache key, so it must be the same audience for which `find` selects instances.
     """
 
     members, near = tuple([member.peer for member in call.node.members()]), near_of(call)

@@ -14,7 +14,10 @@ SERVERS = "consul"
 """The service whose instances are the members of the cluster."""
 
 NODE_CHECK = "consul.node"
-"""The alias check that applies a node's checks and maintenance to the node's instances, in every interface."""
+"""The name of the check through which an instance inherits its node's health and maintenance mode.
+
+The check is stored with the instance, so that clients of other APIs see the effect too.
+"""
 
 
 Definition = dict[str, bool | int | float | str | list[str] | dict[str, list[str] | None] | None]
@@ -100,9 +103,10 @@ def node_address_of(instance: Instance) -> str:
 
 
 def representative(instances: Iterable[Instance]) -> Instance:
-    """Chooses the instance that describes a node without a record.
+    """Chooses the instance from which to take a node's name and address, if the node has no record of its own.
 
-    Prefers an instance whose node address matches the node's name, and then the oldest instance.
+    The name of such a node is usually derived from its IP address, so an instance with that node address is preferred.
+    Among equal candidates, the oldest instance wins.
     """
 
     def rank(each: Instance) -> tuple[bool, bool, int]:

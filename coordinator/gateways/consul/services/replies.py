@@ -215,8 +215,9 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
         check = maintenance_check("" if of_node else id, state.note)
         found.append((check, InstanceState("critical")))
     elif own is None or state.status != "passing":
-        # Show the state as a check even while it is passing. Programs such as Traefik only notice that an instance is
-        # gone when its checks disappear.
+        # Show the instance's own state as a check. An instance from another API gets this check even while it is
+        # passing, so that it has at least one check. Programs such as Traefik only notice that an instance is gone when
+        # its checks disappear.
         found.append((OwnCheck(f"{SERVICE_STATE}:{id}", f"State is {state.status}"), state))
     for name, result in instance.checks.items():
         if own is not None and name == NODE_CHECK:
@@ -225,8 +226,8 @@ def checks_of(instance: Instance, own: Own | None) -> list[Check]:
             found.append((ALIVE, _LOST_STATE if result is NOT_REPORTED else result))
             continue
         known = None if own is None else own.checks.get(name)
-        # Also generate a new id if a service's check has a reserved id, which clients would mistake for a check of the
-        # whole node.
+        # Generate an id for a check that has no Consul id. Do the same if a service's check has a reserved id such as
+        # `serfHealth`, because clients would mistake it for a check of the whole node.
         if known is None or (not of_node and is_reserved(known.id)):
             kind = instance.check_definitions[name].get("kind")
             known = OwnCheck(

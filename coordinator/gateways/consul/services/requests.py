@@ -205,7 +205,10 @@ class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
 
 
 def too_many_checks() -> ConsulError:
-    """Returns the error for too many checks. The last slot is reserved for `consul.node` or `serfHealth`."""
+    """Returns the error for too many checks.
+
+    Clients may declare one check fewer than `CHECKS_MAX`, because the gateway may add `consul.node` or `serfHealth`.
+    """
     return ConsulError(400, f"Invalid check: a service or node may have {CHECKS_MAX - 1} checks")
 
 
