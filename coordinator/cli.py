@@ -113,7 +113,7 @@ def main() -> None:
         # SIGTERM has no default action in the first process of a container.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     if sys.platform == "linux":
-        # The image's entry point blocks SIGTERM until here.
+        # Unblock SIGTERM, which the container image's entry point blocks until this process can handle it.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 

@@ -78,7 +78,10 @@ class NewerFormat(DamageError):
 
 
 class HistoryForked(FatalError):
-    """This node has committed entries that its leader lacks. As with DamageError, advice is added later."""
+    """This node has committed entries that its leader lacks.
+
+    The command that prints the error adds advice for the operator.
+    """
 
 
 class MemberRemoved(FatalError):
@@ -145,7 +148,7 @@ class OutcomeUnknown(RequestError):
 
 
 def partly_applied(error: RequestError) -> OutcomeUnknown:
-    """Returns the error for a request of several writes, one of which failed with `error` after another was applied."""
+    """Returns the error for a request whose first writes were applied before a later write failed with `error`."""
     return OutcomeUnknown(f"the request was applied in part; send it again: {error.message}")
 
 

@@ -24,7 +24,8 @@ def prepare(arguments: Sequence[str]) -> None:
     """Installs the handlers for a command line, for the rest of the process's life. Idempotent."""
     for number in _UNUSED:
         if signal.getsignal(number) is signal.SIG_DFL:
-            # Unlike an ignored signal, a handler is not inherited by the scripts that an agent runs.
+            # Install a handler that does nothing instead of SIG_IGN, which the scripts that an agent runs would
+            # inherit.
             _survive(number, lambda *_: None)
     if arguments and arguments[0] in SERVICES:
         _survive(signal.SIGHUP, _request_reload)
@@ -33,8 +34,8 @@ def prepare(arguments: Sequence[str]) -> None:
 
 def _survive(number: int, handler: Callable[..., None]) -> None:
     signal.signal(number, handler)
-    # Ignore the signal during exit. Python removes its handlers before it frees the memory, which takes long if the
-    # state was large.
+    # Ignore the signal during exit. Python removes its handlers before it frees memory, which takes long with a large
+    # state. The signal would kill the process during that time.
     atexit.register(signal.signal, number, signal.SIG_IGN)
 
 
@@ -75,7 +76,7 @@ def shielding_children() -> Iterator[None]:
     """Blocks SIGHUP, SIGINT, SIGPIPE, SIGUSR1 and SIGUSR2 for the processes that this thread starts in the block.
 
     A terminal and `systemctl kill` signal all processes of a node, although the signal is meant for the node itself. A
-    child inherits the signal mask, so it is safe from its first instruction on.
+    child inherits the signal mask, so it is protected even before it could install handlers of its own.
     """
     blocked = signal.SIGHUP, signal.SIGINT, signal.SIGPIPE, *_UNUSED
     before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)

@@ -22,7 +22,7 @@ the time that requests wait in a queue.
 STALL_S = 0.1
 """The event loop has stalled if it runs later than this. The member then logs which code blocked the loop."""
 PAUSE_S = 1.0
-"""The member was paused if its event loop runs at least this late.
+"""A member counts as having been paused (for example, suspended) if its event loop runs at least this late.
 
 Its clients may have moved to other members. The messages that clients and members sent during the pause are expected
 to be read within `PAUSE_S` after the pause has ended.
@@ -39,8 +39,8 @@ STARVED_RUNNING_SHARE = 0.2
 """The three values above define when a process is starved of CPU time.
 
 It is starved if, within `STARVED_WINDOW_S`, it waited for a CPU for more than `STARVED_WAITING_SHARE` of the time and
-ran for less than `STARVED_RUNNING_SHARE`. A process that is merely busy runs more than that, and would be just as busy
-on another machine.
+ran for less than `STARVED_RUNNING_SHARE`. The second condition excludes a process that merely has much work, because
+moving that work to another machine would not help.
 """
 
 # --- the latency of the disk: `metrics.measures.DiskLatency` ------------------------------------------
@@ -72,7 +72,10 @@ RESIGN_ELECTIONS = 2
 # --- staleness: `consensus/engine/staleness.py`, judged by `node/health/freshness.py` -----------------
 
 STALE_ELECTIONS = 3
-"""A member is stale if this many election timeouts have passed since it last had applied all committed entries."""
+"""A member is stale if it has not been up to date for this many election timeouts.
+
+It is up to date whenever it has applied all committed entries.
+"""
 BEHIND_ELECTIONS = 1
 """A stale member counts as "behind" once it has known for this many election timeouts that it lacks entries.
 
@@ -80,9 +83,10 @@ Only committed entries count. The delay is needed because every member lacks som
 connections were interrupted.
 """
 STALE_WAIT_S = 7.0
-"""The stale wait: how long a stale member that is not behind holds requests instead of failing them.
+"""The stale wait: how long a stale member keeps requests waiting for its recovery before it fails them.
 
-The member holds requests only for clients that an error would harm, as Consul does with its `rpc_hold_timeout`.
+A member that is known to be behind (see `BEHIND_ELECTIONS`) fails requests at once. The wait only applies to clients
+that an error would harm. Consul has a similar wait, `rpc_hold_timeout`.
 """
 PROMISE_SHARE = 2 / 3
 """A stale member holds a request for at most this share of the client's TTL or lock delay.

@@ -67,7 +67,11 @@ class ChannelService:
         return channel_pb2.PublishResponse(header=render.header(self._node), receivers=receivers)
 
     async def subscribe(self, stream: SubscribeStream) -> None:
-        """Serves one stream until the client cancels it, or has ended its side and has no subscription."""
+        """Serves one `Subscribe` stream.
+
+        The stream ends when the client cancels it, or when the client has finished sending and has no subscription
+        left.
+        """
         subscription = _Subscription(self._node, stream)
         reading = asyncio.create_task(subscription.read())
         reading.add_done_callback(lambda _: subscription.wake())
@@ -118,7 +122,7 @@ class _Subscription:
         self._unconfirmed = 0
         """The number of requests that have been carried out, but not yet confirmed to the client."""
         self._earlier_bytes: int | None = None
-        """The size of the unsent messages that were queued before the request in progress; None between requests.
+        """While a request is carried out, the size of the unsent messages that were queued before it. Otherwise None.
 
         Only these messages may be sent now. Later messages must follow the request's confirmation.
         """

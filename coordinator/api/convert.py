@@ -142,8 +142,8 @@ class Converter:
         return too_large(what, READABLE_DEPTH, self._depth_max)
 
     def _txn(self, request: kv_pb2.TxnRequest) -> Txn:
-        # The repeated fields are sliced for speed: iterating over one directly ends with an IndexError, which is
-        # slower.
+        # Copy each repeated field with `[:]`, for speed. Direct iteration over such a field ends by raising an
+        # IndexError internally, which costs more than the copy.
         return Txn(
             tuple(map(self._compare, request.compares[:])),
             tuple([self._op("success", op) for op in request.success[:]]),
@@ -192,10 +192,11 @@ def _refuse_request_id(field: str, present: bool) -> None:
 
 
 def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
-    """Returns whether a transaction only compares, puts and deletes single keys, so that its size limits its work.
+    """Returns whether a transaction only compares, puts and deletes single keys.
 
-    It also returns False if a branch puts a key twice. Every value written to a document is validated against every
-    value written to its schema, so repeated puts would multiply the work.
+    The work for such a transaction is bounded by its size. The result is also False if a branch puts a key twice. Every
+    value written to a document is validated against every value written to its schema, so repeated puts would multiply
+    the work.
     """
     for branch in (request.success, request.failure):
         keys = [op.put.key for op in branch if op.HasField("put")]

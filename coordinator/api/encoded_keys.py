@@ -14,7 +14,7 @@ ENTRY_OVERHEAD_BYTES = 250
 """The memory that a cache entry takes in addition to its encoded bytes."""
 REFERENCE_BYTES = 8
 RUN_KEYS = 64
-"""The usual length of a run: neighbouring keys that are encoded together in columns.
+"""The usual number of keys in a run, which is a group of neighbouring keys encoded together in the column format.
 
 If one key of a run changes, the whole run is encoded again.
 """
@@ -34,9 +34,9 @@ ItemT = TypeVar("ItemT")
 class EncodedKeyCache:
     """Encoded versions of recently read keys, up to a total size.
 
-    An entry is for one key, or for a run of neighbouring keys in columns. It is found by the `id` of its `KeyValue`, or
-    of the run's first `KeyValue`; these objects are immutable. The entry holds a reference to the objects, so that no
-    other object gets the same `id`.
+    An entry holds one key, or a run of neighbouring keys in the column format. Entries are looked up by Python's `id()`
+    of the first `KeyValue` object, which is safe because these objects are immutable. The entry holds a reference to
+    the objects, so that no other object gets the same `id`.
 
     The cache has two halves: each entry that is used goes to the new half, and when the new half is full, the old half
     is dropped.
@@ -63,7 +63,7 @@ class EncodedKeyCache:
         return encoded
 
     def encode_columns(self, kvs: tuple[KeyValue, ...]) -> list[bytes]:
-        """Returns runs of keys as encoded parts of `RangeResponse.columns`, which parsers merge."""
+        """Returns the keys as encoded parts of `RangeResponse.columns`. The client's protobuf parser merges them."""
         encoded = []
         place = 0
         while place < len(kvs):

@@ -82,7 +82,7 @@ class KVService:
         self._timing = node.timing
         self._encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
         self._no_cache = EncodedKeyCache(0)
-        """A cache that stores nothing, for keys-only ranges, whose records are created anew for each request."""
+        """A cache that stores nothing. Keys-only reads use it, because their `KeyValue` objects are never reused."""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""

@@ -140,8 +140,8 @@ class MembershipMethods:
                 "`coordctl member replace`",
             )
         if found.client_address:
-            # The member has run before. It must not return under the same id without the entries that it acknowledged
-            # then.
+            # A stored client address shows that the member has run before, and may have acknowledged log entries. It
+            # has lost those entries, so it must not return under the same id.
             raise RequestError(
                 Status.FAILED_PRECONDITION,
                 "MEMBER_RAN",

@@ -57,9 +57,11 @@ CALLS = {
 """The methods that can be called, by the name of the field that holds the request and its reply."""
 
 _READS = ("range", "txn", "session_get")
-"""The kinds of calls whose errors never become a retryable `StaleRefusal` once the call has begun.
+"""The kinds of calls that read the state.
 
-Such an error is final: either the client asked for a local read, or a majority has confirmed that the state is current.
+Once such a call has begun, its error is returned as it is, and not turned into a retryable `StaleRefusal`. A retry on a
+more current member is not needed: either the client asked for a local read, or a majority has confirmed that this
+member's state is current.
 """
 _RESULTS = pipeline_pb2.PipelineResponse.DESCRIPTOR.fields_by_name["results"].number
 _RESULT = {f.name: f.number for f in pipeline_pb2.PipelineResult.DESCRIPTOR.fields}
@@ -266,8 +268,8 @@ class _Pipeline:
             number, kind, size, ended, ready_at = self._ready.popleft()
             try:
                 result = ended.result()
-                # The scheduler sees only one piece of work for each pipeline, however many ranges wait here. So the
-                # limit on how long a read may wait is enforced here.
+                # Refuse a read that has waited too long. The scheduler can't enforce that limit, because it sees a
+                # pipeline as one piece of work, however many reads wait in it.
                 if kind == "range" and scheduler.worked_s - ready_at > READ_WAIT_S_MAX:
                     raise overloaded(round(1000 * READ_WAIT_S_MAX))
                 reply = self._methods[kind].finish(result)
@@ -286,7 +288,8 @@ class _Pipeline:
     def _is_out_of_time(self) -> bool:
         """Returns whether the next reply has to wait for a turn of the scheduler.
 
-        The reply to a put never waits: it is quick to build, and the put had a turn when it began.
+        The reply to a put never waits: it is quick to build, and the put already went through the scheduler when it
+        began.
         """
         return self._ready[0][1] != "put" and not self._scheduler.has_time()
 
@@ -359,8 +362,8 @@ class _Pipeline:
         ends_at = self._last_call + END_S
         while self._busy():
             if self._loop.time() > ends_at:
-                # Don't raise `reason`: it tells the client that no open call was carried out, and some calls may have
-                # been.
+                # Don't raise `reason`, which would tell the client that none of its unanswered calls took effect. Some
+                # of them may have taken effect.
                 raise RequestError(Status.ABORTED, "CLIENT_STALLED", "the client read no replies")
             await asyncio.sleep(QUIET_S / 5)
         raise reason

@@ -31,7 +31,7 @@ _NONCE_TAG = 6 << 3 | 1
 
 
 def learners(node: Node) -> common_pb2.Learners:
-    """Returns the addresses of the learners, to which clients should move their streams."""
+    """Returns the client addresses of the learners (non-voting members). Clients should move their streams there."""
     return common_pb2.Learners(addresses=node.learner_client_addresses)
 
 

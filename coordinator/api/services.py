@@ -45,7 +45,7 @@ def native_services(
 
 
 def native_services_for_users(access: AccessControl) -> tuple[Service, ...]:
-    """Returns the services that a member offers to clients, each call checked by the rights of its user."""
+    """Returns the services that a member offers to clients. They check each call against its user's permissions."""
     encoded_keys: EncodedKeyCache | None = None
     holds = Holds(access.node_of(SYSTEM))
 

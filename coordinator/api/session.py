@@ -32,14 +32,20 @@ BROKEN_AFTER_S = 0.05
 """How long to wait after a stream has ended, to learn whether a broken connection was the cause."""
 
 SWEEP_IDS = 100
-"""After a keep-alive request for n sessions, the stream checks n + `SWEEP_IDS` sessions to see if they have ended."""
+"""The number of extra sessions that a stream examines after each keep-alive request, to forget ended sessions.
+
+After a request for n sessions, the stream examines n + `SWEEP_IDS` of its sessions.
+"""
 
 Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
 """Records which sessions a connection is keeping alive; see `Subscribers.renewing`."""
 
 
 class _Renewed:
-    """The sessions of one keep-alive stream. It caches the last results, because most requests repeat the last one."""
+    """The sessions of one keep-alive stream.
+
+    The results of the previous request are cached, because most requests renew the same sessions again.
+    """
 
     __slots__ = (
         "_ids",
@@ -56,12 +62,12 @@ class _Renewed:
         self._unswept: list[int] = []
         """The sessions that `sweep` has yet to check in its current pass."""
         self._spared_until: dict[int, float] = {}
-        """Maps sessions that the leader has renewed, but that this member does not know yet, to the end of their TTL.
+        """The expiry times of sessions that the leader has renewed, but that are not in this member's state yet.
 
         Until that time, `sweep` does not treat them as ended.
         """
         self.attachments: dict[int, int] = {}
-        """Maps each session to its attachment: the number by which the leader knows this stream for that session."""
+        """Maps each session to its attachment number, with which the leader identifies the stream that renews it."""
         self._ids: tuple[int, ...] = ()
         """The session ids of the last request if all those sessions were alive, and otherwise empty."""
         self._numbers: list[int] = []
@@ -78,7 +84,8 @@ class _Renewed:
     def results(self, ids: tuple[int, ...], renewals: Sequence[Renewal]) -> bytes:
         """Records the renewals, and returns them as encoded fields of the response."""
         numbers = [each.attachment for each in renewals if each.ttl_ms]
-        # Equal numbers imply equal results: a new session that reuses an id never gets the same attachment number.
+        # If the attachment numbers are unchanged, the cached results are still valid. A new session that reuses an id
+        # would have a different attachment number.
         if ids == self._ids and numbers == self._numbers:
             return self._results
         response = session_pb2.SessionKeepAliveResponse()
@@ -192,7 +199,8 @@ class SessionService:
                     await self._renew(stream, request, renewed, clock() - answered_at >= PERIODIC_S)
                     answered_at = clock()
                     del request  # Don't keep the request in memory while waiting for the next one.
-            # A broken connection first looks like the end of the stream; only then is the call cancelled.
+            # When a connection breaks, the stream first appears to end normally, and the call is cancelled a moment
+            # later. Wait for that cancellation, to tell the two cases apart.
             await asyncio.sleep(BROKEN_AFTER_S)
         except asyncio.CancelledError as cancelled:
             if ENDED_BY_SERVER not in cancelled.args:
@@ -240,7 +248,7 @@ class SessionService:
         node, attachments = self._node, renewed.attachments
         ids_max = node.limits.keep_alive_ids_max
         if len(attachments) + len(ids) > ids_max:
-            # Ended sessions that the sweep has not reached yet must not count.
+            # Forget all ended sessions now, so that they don't count towards the limit.
             for session_id in [i for i in attachments if node.state.session(i) is None]:
                 renewed.forget(session_id)
         known = len(attachments.keys() | set(ids))

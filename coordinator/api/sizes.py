@@ -16,7 +16,10 @@ PAGE_KEYS_MAX = 10_000
 PAGE_SIZE_BYTES = 256 * 1024
 """A page ends after `PAGE_KEYS_MAX` keys, or when its prefixes take `PAGE_SIZE_BYTES` together."""
 CHANGES_MAX = 500
-"""The maximum number of one key's changes that are measured in one step. Each step counts as one key of the page."""
+"""The maximum number of one key's changes that are measured in one step.
+
+Each such step counts as one key towards `PAGE_KEYS_MAX`.
+"""
 
 
 def prefix_of(key: bytes, start: int, depth: int) -> bytes:
@@ -32,7 +35,7 @@ def _readable(node: Node, selector: Selector) -> tuple[Selector, ...]:
 def _sizes(node: Node, whole: Selector, position: kv_pb2.SizesPosition) -> Iterator[KeySize]:
     """Yields the size of each key that the user may read, starting at `position`."""
     start, after = position.key, position.after_revision
-    # If the user may read no part of the range, ask for the whole range, so that the state raises a permission error.
+    # If the user may read no part of the range, request the whole range, which fails with a permission error.
     for part in _readable(node, whole) or (whole,):
         if not part.end or start < part.end:
             rest = Selector(max(part.key, start), part.end)

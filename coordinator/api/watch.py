@@ -29,9 +29,9 @@ WatchStream = Stream[watch_pb2.WatchRequest, Message]
 
 STALE_PAUSE_S = 1.0
 CLOSED_AT_ONCE_MAX = 16
-"""The maximum number of watches that are always removed at once when their stream ends.
+"""If a stream ends with at most this many watches, they are removed immediately.
 
-A stream with more watches waits until the scheduler has time, because many streams may end together.
+Removing more watches is postponed until the scheduler has time, because many streams may end together.
 """
 SPARSE_REVISIONS = 100
 SPARSE_S = 60.0
@@ -70,7 +70,10 @@ class WatchService:
         return Service("coordinator.v1.Watch", (watch,))
 
     async def watch(self, stream: WatchStream) -> None:
-        """Serves one stream until the client cancels it, or has ended its side and has no watch left."""
+        """Serves one `Watch` stream.
+
+        The stream ends when the client cancels it, or when the client has finished sending and has no watch left.
+        """
         handler = _StreamHandler(self._node, stream)
         self._handlers[handler] = None
         if self._cancelling is None:
@@ -127,8 +130,8 @@ class _StreamHandler:
         """Whether the client accepts messages for several watches."""
         self._emptied: asyncio.Event | None = None
         """Set when no watch is left. It is None until the client has ended its side of the stream."""
-        # This lock is held from taking events from the watches until all of them are sent. So whoever holds it knows
-        # that all events taken so far have been sent.
+        # A task acquires this lock before it takes events from the watches' queues, and releases it after sending them.
+        # So the next holder knows that all events taken so far have been sent.
         self._writing = asyncio.Lock()
         self._progress_due = self._stale_due = False
         self._loop = asyncio.get_running_loop()
@@ -171,7 +174,7 @@ class _StreamHandler:
                     Status.INVALID_ARGUMENT, "INVALID_ARGUMENT", "a message has no request"
                 )
             del request  # Don't keep the request in memory while waiting for the next one.
-        # Some clients end their side after their last request, and still expect events.
+        # Some clients close their sending side of the stream after their last request, and still expect events.
         self._emptied = asyncio.Event()
         self._forget(0)
         await self._emptied.wait()
@@ -199,7 +202,8 @@ class _StreamHandler:
                 f"watch_id {watch_id} is negative or in use on this stream",
                 {"field": "watch_id"},
             )
-        # From here on, `allow_stale` is true only if the watch really starts from a stale member's last state.
+        # With `allow_stale`, the client accepts outdated data if this member is stale. Clear the flag unless the member
+        # is serving such data now, so that the code below can use it to tell whether the watch is stale.
         create.allow_stale = create.allow_stale and self._node.freshness.offers_last_state()
         if create.allow_stale:
             create.local, create.require_leader = True, False
@@ -220,8 +224,9 @@ class _StreamHandler:
             return
         if not scheduler.has_time():
             kind = Kind.RESUMED if resumed else Kind.WATCHES
-            # Clients probe a silent stream with an invalid revision. A probe gets the priority of a request, because a
-            # late answer makes the client move all its watches to another member.
+            # To test whether a silent stream is alive, a client sends a probe: a request for a watch with a negative
+            # start revision. Don't queue probes behind watches, because a late answer makes the client move all its
+            # watches to another member.
             await scheduler.turn(user, Kind.REQUESTS if create.start_revision < 0 else kind)
         self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
@@ -246,17 +251,18 @@ class _StreamHandler:
     async def _check_history(self, create: watch_pb2.WatchCreate, deadline: float) -> None:
         """Raises RequestError if the revisions that the client has seen are not in the history of this cluster.
 
-        This is checked before waiting for a revision, because another cluster might take years to reach the watch's
-        revision.
+        Call this before waiting for the watch's revision. If that revision comes from a different cluster, this cluster
+        might take years to reach it.
         """
         node = self._node
         if 0 < create.start_revision < node.state.compacted_revision and not create.seen_revision:
-            # Skip the check, so that the client learns that the history is compacted, as it is in a restored cluster.
-            # Clients of earlier releases then reload their cached view, whereas a cluster mismatch makes them give up.
+            # The start revision is compacted, which is typical after a restore from a backup. Let the watch fail for
+            # that reason, even if the cluster id differs too. Clients of earlier releases reload their cached data
+            # after a compaction error, but give up after a cluster mismatch.
             return
         self._check_cluster(create.cluster_id)
         seen = create.seen_revision if create.cluster_id else 0
-        # This member may not know its cluster yet, or may lag behind.
+        # Catch up with the leader before refusing, because this member may lag or not know its cluster id yet.
         if create.cluster_id and (not node.state.cluster_id or seen > node.state.revision):
             await node.read(local=False, min_revision=0, deadline=deadline)
             self._check_cluster(create.cluster_id)
@@ -480,7 +486,11 @@ class _StreamHandler:
                 return
 
     def _sparse_due(self) -> bool:
-        """Returns whether resuming from the progress that was sent last would soon be costly, or impossible."""
+        """Returns whether the watches with `progress_sparse` are due for a progress notification.
+
+        After a reconnect, a client resumes from the last revision that it was told. Resuming is costly if that revision
+        is old, and impossible if it has been compacted.
+        """
         state = self._node.state
         behind = state.revision - self._told_revision
         return behind > 0 and (

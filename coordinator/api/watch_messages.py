@@ -22,7 +22,7 @@ def encoded_batches(matched: MatchedBatch, prev_kv: bool, size_max: int) -> list
         batches = render.event_batches(matched, prev_kv, size_max)
         rendered = [field(_BATCHES, batch.SerializeToString()) for batch in batches]
         matched.rendered[prev_kv] = rendered
-    return rendered  # type: ignore[return-value]  # only this function puts something there
+    return rendered  # type: ignore[return-value]  # only this function writes this entry
 
 
 def shared_message(
@@ -30,8 +30,8 @@ def shared_message(
 ) -> PartlyEncoded | None:
     """Returns the message with the events of one revision for one watch, or None if they don't fit in one message.
 
-    All streams whose watch has the same id get the same object. `in_group` says whether the client accepts grouped
-    responses.
+    The message is cached, and shared by all streams that use the same id for their watch. `in_group` says whether the
+    client accepts grouped responses.
     """
     identity = (watch_id, prev_kv, in_group, node.term)
     message = matched.rendered.get(identity)
@@ -83,7 +83,7 @@ def portions(parts: Iterable[bytes], size_max: int) -> Iterator[bytes]:
 class EventGroup:
     """Events of several watches that are sent together, in one or a few messages.
 
-    It contains at most one delivery for each watch.
+    Each watch may be added to a group only once.
     """
 
     def __init__(self, size_max: int) -> None:
@@ -109,7 +109,7 @@ class EventGroup:
     def add(
         self, watch_ids: Sequence[int], prev_kv: bool, delivery: Sequence[MatchedBatch]
     ) -> None:
-        """Adds a delivery, which may be empty, for these watches."""
+        """Adds the batches of events that all of these watches are to receive. `delivery` may be empty."""
         if not delivery:
             return
         self._watch_ids.update(watch_ids)

@@ -27,7 +27,7 @@ KEY_SIZE_BYTES_MAX = 256
 _MAY_BE_EMPTY = ("key", "end", "result")
 """The fields that are written even if they are empty."""
 _TIME_MS_MAX = 253_402_300_800_000
-"""The year 10000."""
+"""The upper bound for the time of an entry, which is the start of the year 10000."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 

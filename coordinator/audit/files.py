@@ -273,7 +273,10 @@ def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[Binar
 
 
 def _from(files: Sequence[BinaryIO], position: str) -> Sequence[BinaryIO]:
-    """Returns the files from a position on. If the position's file was deleted, returns all files, which are newer."""
+    """Returns the files from a position on.
+
+    If rotation has deleted the position's file, all remaining files are newer, so all of them are returned.
+    """
     found = _POSITION.fullmatch(position)
     if found is not None:
         for index, file in enumerate(files):

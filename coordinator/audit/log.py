@@ -73,8 +73,8 @@ class AuditLog:
             return
         recent = self._recent[event.kind]
         if event not in recent and len(recent) >= self._different_max:
-            # Beyond the limit, each client gets one summary entry, so that no client can hide the others. Beyond twice
-            # the limit, all clients share one entry.
+            # This period has too many distinct events. Count further events in one summary entry per client, so that a
+            # flood from one client can't hide the other clients. At twice the limit, use one entry for all clients.
             client = event.client if len(recent) < 2 * self._different_max else ""
             event = Event(kind=event.kind, client=client, result=FURTHER)
         repeats = recent.get(event)
@@ -131,15 +131,16 @@ class AuditLog:
         if not position:
             self.end_period()
             if self._writing is not None:
-                # When this write ends, the rest of the queue goes to the thread, which writes it before it searches.
+                # Wait for the write in progress. Its end hands the queued entries to the thread, so they are on disk
+                # before the search runs there.
                 await asyncio.wait({self._writing})
         return await self._read(partial(self._files.search, query, position))
 
     async def search_back(self, query: Query, limit: int, position: str = "") -> Page:
         """Returns the newest matching entries before a position; see `AuditFiles.search_back`.
 
-        The repeat counts of the current period are not included. Writing them out would let a client that polls end
-        each period early.
+        The repeat counts of the current period are not included. Writing them would end the period, so a client that
+        polls this method would defeat the limit on entries per period.
         """
         if self._writing is not None:
             await asyncio.wait({self._writing})

@@ -54,7 +54,8 @@ def mirror(
         rights = authority_of(state, owner)
         named = (i for i in present if i.id == alias.id)
         found = (i for i in named if rights.missing(Range(keys_of(i.service))) is None)
-        # Several users may have the same id on this node, so prefer an instance that the alias's owner may change.
+        # Instances of several users may have this id on the same Consul node. Prefer an instance that the alias's owner
+        # may change.
         target = min(found, key=lambda i: (not may_change(rights, i), *i.claim), default=None)
     what = "the aliased instance" if alias.id else "the node"
     if target is None:

@@ -42,8 +42,8 @@ class Dialer:
         """Calls `attempt` with the allowed addresses of a host, and returns the first result.
 
         An attempt raises OSError if another address may work. It fails the check by raising Unreachable or by returning
-        a failure message. Such a failure only counts once no older attempt is pending. This method raises Unreachable,
-        TimeoutError or NotRun.
+        a failure message. Such a failure becomes the result only after all attempts that started earlier have ended.
+        This method raises Unreachable, TimeoutError or NotRun.
         """
         try:
             async with asyncio.timeout_at(self.ends_at):
@@ -70,7 +70,8 @@ class Dialer:
     async def _addresses(self, host: str, port: int) -> list[Address]:
         sender = []
         if self._answered and not self._answered.loopback:
-            # A server that redirects to the loopback means its own machine, and must not reach this node's loopback.
+            # If a remote server redirects to a loopback address, connect to that server's own address instead. Its
+            # redirect must not lead the check to this node's loopback.
             sender = [dataclasses.replace(self._answered, port=port)]
             if host in LOOPBACK_HOSTS:
                 return sender
@@ -129,5 +130,8 @@ def certified_name(target: Target) -> str:
 
 
 def describe(error: OSError) -> str:
-    """Returns why a connection failed. Varying details are left out, because each changed result causes a write."""
+    """Returns why a connection failed.
+
+    The text omits details that vary between runs, because each change of a check's result is written to the store.
+    """
     return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)

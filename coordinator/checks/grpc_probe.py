@@ -67,7 +67,7 @@ async def _ask(
 ) -> str | None:
     import grpc.aio  # Imported late, because it takes 9 MiB, and most nodes run no gRPC check.
 
-    # Connect to the IP address that was checked. The name may resolve to a forbidden address by now.
+    # Connect to the IP address that `Dialer` has allowed. The host name may resolve to a forbidden address by now.
     server = f"{'ipv6' if address.family == socket.AF_INET6 else 'ipv4'}:{address}"
     host = f"[{target.host}]" if ":" in target.host else target.host
     options = _options(f"{host}:{target.port}", timeout_s)

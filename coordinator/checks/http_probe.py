@@ -25,7 +25,10 @@ USER_AGENT = "coordinator-check"
 REDIRECTS = (301, 302, 303, 307, 308)
 REDIRECTS_MAX = 10
 DRAINED_BYTES_MAX = 4 * 1024 * 1024
-"""How much of a body is read only so that the server can finish its response, instead of logging a broken pipe."""
+"""The maximum size of a response body that is read and discarded.
+
+Reading the body lets the server finish its response. Otherwise the server might log a broken pipe.
+"""
 DRAINED_CHUNKS_MAX = 4096
 DRAIN_S_MAX = 1.0
 
@@ -43,7 +46,7 @@ class Warned(str):
 
 
 def explain(error: aiohttp.ClientError | ValueError) -> str:
-    """Returns why a request failed. Raises the error if there was no connection: another address may work."""
+    """Returns why a request failed. Re-raises a connection error, so that the caller can try another address."""
     match error:
         case aiohttp.ClientConnectorCertificateError():
             return f"the certificate is not valid: {error.certificate_error}"
@@ -65,7 +68,10 @@ def _is_within(host: str, target: HttpTarget) -> bool:
 
 
 def _without_dot_segments(path_and_query: str) -> str:
-    """Resolves `.` and `..` in a path (RFC 3986, 5.2.4). yarl only does that if it may also change the escapes."""
+    """Resolves `.` and `..` in a path (RFC 3986, 5.2.4).
+
+    The URL library yarl can't do this without also normalizing the percent-encoding, which must stay unchanged.
+    """
     path, mark, query = path_and_query.partition("?")
     kept: list[str] = []
     for segment in path.split("/")[1:]:
@@ -99,7 +105,8 @@ def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str)
     except ValueError:
         raise Unreachable(f"status {status}, but the location is not an HTTP URL") from None
     dropped = {"host"} if given.scheme else set()
-    # A redirect to the loopback stays on the machine that sent it (see `Dialer`), which already has these headers.
+    # Don't pass credentials on to an unrelated host. A loopback address is an exception, because `Dialer` then connects
+    # to the machine that sent the redirect, which has already received the credentials.
     if host not in LOOPBACK_HOSTS and not _is_within(host, first):
         dropped |= _CREDENTIALS
     if status < 307:
@@ -180,7 +187,7 @@ class HttpProbe:
                 location = response.headers.get("Location")
                 if not (target.redirects and response.status in REDIRECTS and location):
                     return await self._finish(target, response, dialer.ends_at)
-                # The bodies of all redirects together get less than half of the time.
+                # Spend less than half of the check's timeout on reading the bodies of all redirects together.
                 now = asyncio.get_running_loop().time()
                 await _drain(response, now + (dialer.ends_at - now) / (2 * REDIRECTS_MAX))
             target = _redirected(first, target, response.status, location)
@@ -194,7 +201,8 @@ class HttpProbe:
         try:
             return await self._open().request(
                 target.method,
-                # Connect to the IP address that was checked. The name may resolve to a forbidden address by now.
+                # Connect to the IP address that `Dialer` has allowed. The host name may resolve to a forbidden address
+                # by now.
                 URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
                 headers={"Host": target.authority, **dict(target.headers)},
                 data=target.body.encode() or None,

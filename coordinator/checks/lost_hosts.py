@@ -1,7 +1,7 @@
 """Applies the guard (self-preservation, `guard.py`) to instances on hosts whose agents have fallen silent.
 
-The loss of a host does not delete its instances, so the guard only has to mark them. Clients use marked instances while
-the service has no healthy instance.
+The loss of a host does not delete its instances, so the guard only has to mark them as guarded. Clients use marked
+instances while the service has no healthy instance.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ class LostHosts:
     def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
         """Records a change in the catalog, and returns the service and id of each instance to check again.
 
-        Hosts are lost one after another. When a member marks an instance as guarded, the instances that were lost
-        earlier need the mark, too.
+        Hosts are lost one after another, so the first losses are too few to trigger the guard. Once any instance is
+        marked as guarded, the service's instances that were lost earlier need the mark too.
         """
         if changed.service == NODES:
             self._note_host(changed, now_s)

@@ -37,7 +37,7 @@ class Prober:
     """Runs checks. A failed check is a result, not an exception."""
 
     def __init__(self, resolver: Resolver, body_bytes_max: int, *, quotes: bool = False) -> None:
-        """With `quotes`, the note of an HTTP check that does not pass ends with the start of the response's body.
+        """If `quotes` is true, the start of the response body is appended to an HTTP check's failure or warning.
 
         Nodes must not set `quotes`, because any user who may register a service could then read every server that the
         nodes can reach.
@@ -75,8 +75,8 @@ class Prober:
             return await self._probe_target(check, target, dialer)
         except Unreachable:
             if target.tls and target.server_name in LOOPBACK_HOSTS and not dialer.request_was_sent:
-                # A loopback name means the target's own machine, so a certificate for the machine's address is valid
-                # too.
+                # The expected server name, such as localhost, stands for the target's own machine. So try again, and
+                # accept a certificate that was issued for that machine's address.
                 by_address = replace(target, server_name="")
                 with suppress(Unreachable):
                     return await self._probe_target(check, by_address, new_dialer())

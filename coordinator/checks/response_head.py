@@ -1,6 +1,7 @@
 """Strips the head of an HTTP response down to the parts that a health check needs, before aiohttp parses it.
 
-aiohttp refuses long, numerous, repeated and oddly named headers that browsers accept, and can't limit their total size.
+Without this, aiohttp would refuse responses that browsers accept, because their headers are too long, too many,
+repeated or oddly named. aiohttp also has no limit on the total size of the headers.
 """
 
 from __future__ import annotations

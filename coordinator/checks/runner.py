@@ -1,8 +1,8 @@
 """Runs the health checks that are assigned to this node, and writes their results.
 
-The checks come from the catalog. They are divided into slots, and each slot is assigned to one node
-(`node/serving/slots.py`). This node's view of both the catalog and the assignment may be outdated; the transactions
-that write results then fail (see `transactions.py`).
+The checks come from the catalog. They are divided into groups called slots, and each slot is assigned to one node
+(`node/serving/slots.py`). This node's view of both the catalog and the assignment may be outdated. That does no harm,
+because the transactions that write results then fail (see `transactions.py`).
 """
 
 from __future__ import annotations
@@ -43,13 +43,16 @@ STARTS_MAX = 32
 """The maximum number of runs that begin in one iteration of the event loop."""
 
 TOLERANCE_S = 0.005
-"""Runs that are due within this time begin at once: the loop's clock is coarser than its timers."""
+"""Runs that are due within this time begin at once, because a timer may fire early by the loop's coarse clock."""
 
 FIRST_RUNS_PER_S = 200.0
 """The rate at which checks without a result get their first run, so that new checks do not all run at once."""
 
 STARTUP_PROBES_PER_S = 100.0
-"""The highest rate of startup probes, so that many new instances that fail do not overload the node."""
+"""The maximum rate of startup probes, which are the extra runs of a new instance's checks (see `startup.py`).
+
+The limit protects the node from overload when many new instances keep failing.
+"""
 
 RETRY_S = 1.0
 WARNING_PERIOD_S = 10.0
@@ -247,7 +250,8 @@ class CheckRunner:
     ) -> ScheduledCheck:
         scheduled = ScheduledCheck(instance, name, known, self._limits)
         self._next_first_run = max(now, self._next_first_run)
-        # A result that is older than the definition may refer to another target, so it is verified soon.
+        # If the instance's definition changed after the result was stored, the result may be about a different target.
+        # In that case, run the check soon.
         recent = known is not None and known.mod_revision >= instance.mod_revision
         trusted = recent and scheduled.counter.status is not None
         scheduled.plan_first(now, self._next_first_run, trusted)
@@ -392,8 +396,8 @@ class CheckRunner:
             return
         known = self._catalog.result(*scheduled.pair, scheduled.name)
         if scheduled.result_was_deleted(known):
-            # Reset the check here, because the catalog reports no change if the deleted result was from before the
-            # program's restart.
+            # Reset the check here instead of waiting for the catalog to report the deletion. The catalog reports
+            # nothing if the deleted result dates from before the instance's program was restarted.
             self._schedule_checks(instance)
             return
         result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)

@@ -15,7 +15,7 @@ from coordinator_common.check_definitions import Alias, Check, InvalidCheck, par
 from coordinator_common.runs import program_of
 
 RECHECK_S = 10.0
-"""How often the result of a check that can't be run is verified, and written again if it is missing."""
+"""The interval for a check with an invalid definition. Each run only makes sure that its failure is stored."""
 
 SETTLED_FACTOR = 10
 """The factor by which the interval of a check that mirrors a Consul node grows while its result is `passing`.
@@ -140,7 +140,10 @@ class ScheduledCheck:
         return min(times, default=None)
 
     def plan_first(self, now: float, latest: float, known: bool) -> None:
-        """Schedules the first run at a random time within the interval, but by `latest` if no result is `known`."""
+        """Schedules the first run at a random time within the check's interval.
+
+        `known` says whether the check has a usable result. If not, the run is due no later than `latest`.
+        """
         if self.periodic:
             interval_s = self.check.interval_s if self.check is not None else RECHECK_S
             spread = now + random.random() * interval_s
@@ -177,7 +180,8 @@ def result_to_write(
 ) -> InstanceState | None:
     """Returns the result to write after a run, or None if the stored result stays.
 
-    If only the note differs, the stored result is replaced if `note_is_due`, or if it is older than the definition.
+    A change of only the note is written in two cases: if `note_is_due` is true, and if the stored result is older than
+    the instance's definition.
     """
     definition = instance.check_definitions[scheduled.name]
     state = InstanceState(status, note, guarded)

@@ -55,8 +55,8 @@ class Schedule(Generic[T]):
 class ConcurrencyLimit(Generic[T]):
     """Limits how many items run at the same time. The others wait, in order of arrival.
 
-    Items whose last run failed only start when no other item waits, and may use no more than half of the limit. So
-    targets that don't answer, each of which runs until its timeout, do not hold up all others.
+    Items whose last run failed only start when no other item waits, and may use no more than half of the limit. A check
+    of an unresponsive target runs until its timeout, so such checks could otherwise hold up all others.
     """
 
     def __init__(self, limit: int) -> None:

@@ -42,7 +42,8 @@ class StartupProbes:
         """Returns when the next run is due, after a run that lasted from `began` until `now`.
 
         `regular_due` is ignored after a failed startup probe, because the regular run then keeps its time. No startup
-        probe is planned before `earliest`, or if it would delay the regular run by taking as long as the last run.
+        probe is planned before `earliest`. Nor is one planned if it would delay the regular run, assuming that it takes
+        as long as the last run.
         """
         if self._regular_due is not None:
             regular_due, self._regular_due = self._regular_due, None

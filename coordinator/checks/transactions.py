@@ -62,7 +62,8 @@ def remove_instance(
     """Returns the transaction that deletes all keys of an instance because a check failed for too long.
 
     `result_revision` and `state_revision` are the revisions of the check's result and of the instance's state that the
-    decision was based on. 0 means that the key did not exist. An operator may have changed the state since.
+    decision was based on. 0 means that the key did not exist. The transaction fails if either key has changed since
+    then, for example because an operator has set the state.
     """
     conditions = (
         *_conditions(instance, slot, revision),

@@ -1,4 +1,7 @@
-"""Decides which result a check has after a run, and when a changed note is written. Nodes and agents both use this."""
+"""Decides which result a health check has after a run. Nodes and agents both use this module.
+
+A result consists of a status and a note, which is a text that explains the status.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +92,8 @@ def verdict(
 ) -> InstanceState | None:
     """Counts the outcome of a run, and returns the check's result, or None if the last result stays.
 
-    Runs that contradict the status change nothing, not even the note, until their number reaches the check's threshold.
+    A run whose outcome differs from the current status changes neither the status nor the note. The result changes only
+    when the number of such runs in a row reaches the check's threshold.
     """
     passed = outcome.status != "critical"
     status = counter.observe(passed) if startup.observe(passed) else None
@@ -110,12 +114,18 @@ class NotePace:
         self._pause_s, self._written_at = 0.0, -math.inf
 
     def due(self, status: str, pause_s_max: float = NOTE_PAUSE_S_MAX) -> float:
-        """Returns when a new note may be written. A passing check has no failure to explain, so it waits longest."""
+        """Returns when a new note may be written.
+
+        A passing check waits for the maximum pause, because its note explains no failure and so is not urgent.
+        """
         pause_s = pause_s_max if status == "passing" else min(self._pause_s, pause_s_max)
         return self._written_at + pause_s
 
     def record_write(self, now: float, *, new_status: bool) -> None:
-        """Begins the next pause. The backoff is reset if the status is new, or if the note was stable for long."""
+        """Records a write, and sets the pause before the next write.
+
+        The pause returns to its minimum if the status has changed, or if the note had not changed for a long time.
+        """
         waited_s = now - self._written_at
         if new_status or waited_s > self._pause_s + NOTE_PAUSE_S_MAX:
             self._pause_s = NOTE_PAUSE_S_MIN

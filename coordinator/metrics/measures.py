@@ -127,7 +127,10 @@ class DiskLatency(Histogram):
 
 
 def _counters(*labels: str) -> Counter[str]:
-    """Returns counters that begin at 0. Prometheus misses a counter's first increase unless it has seen the 0."""
+    """Returns counters that begin at 0.
+
+    Prometheus misses a counter's first increase unless it has scraped the counter at 0 before.
+    """
     return Counter(dict.fromkeys(labels, 0))
 
 
@@ -163,7 +166,7 @@ class Measures:
         self.sessions_expired = _counters("silent", "connection_lost")
         """Sessions that this member ended as leader, by cause."""
         self.postponements: Callable[[], Sequence[PostponedSessions]] = tuple
-        """Returns why this member, as leader, has not ended sessions that are overdue."""
+        """Returns the reasons why this member, as leader, is postponing the expiry of overdue sessions."""
         self.subscriptions = 0
         """Subscriptions to channels and patterns on this member."""
         self.messages_published = 0
@@ -182,7 +185,10 @@ class Measures:
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which this node enforces all certificate revocations."""
         self.listens_elsewhere: Callable[[], str] = str
-        """Returns this node's `peer_address` if the address that the cluster has stored does not lead there."""
+        """Returns the setting `peer_address` if this node can't be reached at the address that the cluster has for it.
+
+        Otherwise it returns an empty string.
+        """
         self.memory_limit_bytes: Callable[[], int] = int
         """Returns the memory limit of this node's container or systemd unit, or 0 if no limit is known."""
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple

@@ -54,7 +54,7 @@ def _limited_groups(root: Path) -> Iterator[_Group]:
         # these folders exists.
         own = Path(path.lstrip("/"))
         for folder in (own, *own.parents):
-            # Without a limit, version 2 has no file, or one that says "max".
+            # In version 2, the file `memory.max` of a group without a limit is missing or says "max". Skip such groups.
             with contextlib.suppress(OSError, KeyError, ValueError):
                 group = read(root / "sys/fs/cgroup" / controllers / folder)
                 if group.limit_bytes < UNLIMITED_BYTES_MIN:

@@ -21,9 +21,9 @@ from coordinator.work.scheduler import Kind, current_scheduler
 ACCEPTED_PER_TURN = 16
 """How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work.
 
-TLS handshakes take longer, so their steps wait in the scheduler. Each waiting step counts towards this number. So a
-flood of connections stays in the kernel's accept queue, where it costs nothing, and the handshakes that have begun
-finish soon.
+TLS handshakes take longer, so their steps wait in the scheduler. For each waiting step, one connection fewer is
+accepted. A flood of new connections thus stays in the kernel's accept queue, where it costs nothing. Meanwhile, the
+handshakes that have begun can finish.
 """
 STANDING_S = 1.0
 """Load shedding begins when the accept queue has not been empty for this long, and a waiting client has given up."""
@@ -32,9 +32,15 @@ WAIT_S_MAX = 0.1
 REFUSED_PER_TURN = 256
 """The maximum number of connections refused in one turn of the event loop. Each refusal takes four system calls."""
 SHORT_BACKLOG = 128
-"""The length of the accept queue while refusals can't keep up. The kernel then drops further attempts at no cost."""
+"""The length to which the accept queue is cut when connections arrive faster than they can be refused.
+
+The kernel then drops further connection attempts, at no cost to the node.
+"""
 REQUEST_BYTES_MAX = 16 * 1024
-"""How much is read from a refused connection. Closing it with unread input would reset it, and lose the refusal."""
+"""How many bytes are read from a connection before it is refused.
+
+Closing a socket with unread input resets the connection, and the client would then miss the error reply.
+"""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1)."""
 RETRY_S = 0.1
@@ -61,9 +67,9 @@ class Accepted(Protocol):
 class Acceptor:
     """Accepts connections and does their TLS handshakes.
 
-    asyncio's own servers report a connection only after its handshake, so a client could open any number of them.
-    uvloop's servers accept only one connection in each turn of the event loop. On a busy node, clients would then give
-    up while they wait in the queue, and their next attempts would lengthen the queue.
+    asyncio's own servers report a connection only after its handshake, so a client could hold any number of uncounted
+    connections in the handshake. uvloop's servers accept only one connection in each turn of the event loop. On a busy
+    node, clients would then give up while they wait in the queue, and their next attempts would lengthen the queue.
     """
 
     def __init__(
@@ -153,8 +159,8 @@ class Acceptor:
                     accepted.send(self._try_again(received))
 
     def _accept_some(self, now: float) -> None:
-        # Accept slowly while requests are waiting. Otherwise, the clients of a flood would give up in the scheduler's
-        # queue, after they have cost much more.
+        # Accept slowly while requests are waiting. Otherwise, the new clients' requests would time out in the
+        # scheduler's queue, which wastes far more work than refusing their connections.
         most = 1 if self._sheds and self._busy() else ACCEPTED_PER_TURN
         for _ in range(most - self.waiting_handshakes):
             try:
@@ -181,12 +187,12 @@ class Acceptor:
             task.add_done_callback(self._tasks.discard)
 
     def _notice_flood(self, accepted: socket.socket, now: float) -> None:
-        # A flood is not over just because refusals have emptied the queue.
+        # Treat recent refusals as a sign of overload too, because the queue may be empty only thanks to them.
         refuses = now - self.refused_at < STANDING_S
         if (refuses or now - self._standing_since > STANDING_S) and has_given_up(accepted):
             self._sheds = True
-            # A full queue's worth of connections was refused, so this client arrived during the refusals, and still
-            # gave up. Refusing is too slow, so shorten the queue.
+            # At least as many connections were refused as the queue holds, so this client arrived after load shedding
+            # began. It still waited until it gave up. So shedding is too slow, and the queue must be shorter.
             if refuses and self._refused >= self._backlog and self._shortened is None:
                 self._socket.listen(SHORT_BACKLOG)
                 self._shortened = self._loop.call_later(STANDING_S, self._lengthen)
@@ -226,13 +232,13 @@ class Acceptor:
                 context = encryption.context if self._http2 else encryption.context_without_http2
                 transport = TlsTransport(context, protocol)
                 await transport.shake_hands(accepted, partial(self._await_turn, accepted))
-            # After a revocation, the servers check only established connections, and this connection is not established
-            # yet. So check it again once it is, if anything has changed by then.
+            # When a certificate is revoked, the servers recheck only established connections, so they would miss this
+            # one. Check its certificate again once it is established, if the TLS configuration has changed by then.
             version = encryption.version
             transport.is_refused = lambda tls: (
                 encryption.version != version and encryption.refuses(tls)
             )
-            # This runs in the turn of the handshake's last step, so its time counts towards the scheduler's budget.
+            # Check the certificate right after the last handshake step, so that the scheduler accounts for the time.
             if encryption.refuses(transport, new=True, host=host):
                 raise ConnectionRefusedError
         except BaseException:

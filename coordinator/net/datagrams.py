@@ -75,7 +75,8 @@ class ReplyingTransport(asyncio.DatagramTransport):
 def _as_source(level: int, info: bytes) -> bytes:
     """Turns the `in_pktinfo` or `in6_pktinfo` of a request into the reply's control data; see ip(7) and RFC 3542.
 
-    The route chooses the interface, except for a link-local address, which is only valid on its own interface.
+    The choice of the outgoing interface is left to the routing table, except for a link-local address, which is only
+    valid on its own interface.
     """
     if level == socket.IPPROTO_IP:
         destination = info[8:]

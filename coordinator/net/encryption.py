@@ -28,7 +28,10 @@ ALPN = ("h2", ALPN_HTTP1)
 REVOCATION_CHECK_S = 1.0
 """How often the certificate files are checked for changes."""
 CONNECTIONS_REMEMBERED_MAX = 65_536
-"""How many connections of grpcio's server are remembered. That server does not say when a connection ends."""
+"""The maximum number of connections to grpcio's server that are remembered as already checked.
+
+A limit is needed because that server does not report when a connection ends.
+"""
 
 
 class _Contexts(NamedTuple):
@@ -176,7 +179,7 @@ class Encryption:
                 await asyncio.to_thread(self.renew)
                 if seen != self.renewals:
                     seen = self.renewals
-                    # As a callback of the event loop, `close_refused` can fail without ending this task.
+                    # Run `close_refused` as a separate callback, so that an exception in it doesn't end this task.
                     asyncio.get_running_loop().call_soon(close_refused)
 
         self.revoked.on_change(close_refused)
@@ -196,7 +199,7 @@ class Encryption:
 
         return grpc.dynamic_ssl_server_credentials(
             self._configuration(),
-            renewed,  # type: ignore[arg-type]  # None says that nothing changed, which its type leaves out
+            renewed,  # type: ignore[arg-type]  # the stubs omit None, which means "unchanged"
             self.asks_for_certificates,
         )
 

@@ -24,7 +24,8 @@ ResponseT = TypeVar("ResponseT", contravariant=True)
 CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The address of the client that the current task serves, as in `Call.peer`, or "" if it is not known.
 
-It may be unset in `SplitMethod.finish`. If `finish` fails, the server passes the address to `RequestError.refused`.
+The variable may be unset while `SplitMethod.finish` runs. So if `finish` raises a RequestError, the server itself
+passes the client's address to the error's callback `refused`.
 """
 
 
@@ -121,8 +122,8 @@ class LargeReply:
 class SplitMethod:
     """A unary method in two parts: `begin` starts its work, and `finish` makes the reply from the result.
 
-    A server that calls the parts itself needs no task for a call. With many calls under way, it can also make each
-    reply only when it is sent. Both parts may raise RequestError.
+    By calling the two parts separately, a server avoids creating an asyncio task for each call. It can also save memory
+    by building each reply only when that reply can be sent. Both parts may raise RequestError.
     """
 
     begin: Callable[[Any, Any], Awaitable[Any]]
@@ -259,8 +260,8 @@ class Service:
 def deadline_of(call: Call, timing: Timing) -> float:
     """Returns the deadline for the work of a call, as time of the event loop.
 
-    The result is a little before the client's own deadline, so that the client still receives the error, with the
-    information whether a write may have been applied.
+    The result is a little before the client's own deadline. The client thus still receives the server's timeout error,
+    which says whether a write may have been applied.
     """
     if call.deadline is None:
         return timing.deadline()

@@ -1,8 +1,8 @@
 """The server's side of a TLS connection with a client.
 
 The event loop's own TLS is not used, for two reasons. It computes each step of a handshake as soon as the input has
-arrived, however many handshakes there are. And it gives each connection a buffer of 256 KiB, and further buffers that
-grow to the size of its largest message.
+arrived, so a flood of handshakes would block the loop. And it gives each connection a buffer of 256 KiB, and further
+buffers that grow to the size of its largest message.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, cast
 
 PIECE_BYTES = 4096
 HANDSHAKE_PIECE_BYTES = 512
-"""Data passes through OpenSSL's memory buffers in pieces of these sizes, because these buffers never shrink."""
+"""The sizes of the pieces in which data is passed to OpenSSL. They are small, because its buffers never shrink."""
 RECORD_BYTES_MAX = 16384
 CLOSE_TIMEOUT_S = 30.0
 """How long a client may take to read the last output, and to close its side of the connection."""
@@ -38,9 +38,10 @@ def _describe_peer(tls: ssl.SSLObject) -> object:
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """The transport of an application's protocol, and the protocol of the TCP transport beneath it.
+    """The TLS layer between a TCP transport and an application's protocol.
 
-    First call `shake_hands`, and then connect the socket to this object. TCP's transport does all flow control.
+    The application uses this object as its transport, and the TCP transport uses it as its protocol. First call
+    `shake_hands`, and then connect the socket to this object. TCP's transport does all flow control.
     """
 
     __slots__ = (
@@ -96,8 +97,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 await loop.sock_sendall(connected, self._outgoing.read())
         self._certificate = _describe_peer(self._tls)
         if sys.platform == "linux":
-            # TLS 1.3 ends with a message of the client. With Nagle's algorithm, the client's first request waits until
-            # that message is acknowledged, which the system would delay by 40 ms.
+            # Acknowledge the client's last message of a TLS 1.3 handshake at once. Linux would delay the
+            # acknowledgement by 40 ms, and a client that uses Nagle's algorithm holds back its first request until
+            # then.
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _continue_handshake(self, data: bytes) -> bool:

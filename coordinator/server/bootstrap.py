@@ -1,8 +1,9 @@
 """Determines this node's cluster and member id, from its data folder, its configuration or a running cluster.
 
-If the data folder was used before, it alone decides: `identity.json` describes the cluster at the member's first start,
-and the log has the present members. With an empty folder, the node either is a founding member of the cluster that the
-configuration lists, or joins a running cluster to which it was added.
+If the data folder was used before, the answer comes from the folder alone. Its file `identity.json` describes the
+cluster at the member's first start, and the log has the present members. With an empty folder, there are two cases. The
+node may be a founding member of the cluster that the configuration lists. Otherwise, it joins a running cluster to
+which it was added.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class InitialCluster:
     peers: tuple[Peer, ...]
     """All members, including this one."""
     founded: bool = field(default=False, compare=False)
-    """Whether this node is a founding member. For a used data folder, the marker file `FOUNDED` decides that."""
+    """Whether this node is a founding member. After a restart, the marker file `FOUNDED` in the data folder says so."""
 
     @property
     def this(self) -> Peer:
@@ -131,8 +132,8 @@ def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster
         identity.cluster_key, identity.name, identity.member_set.peers, founded
     )
     names = tuple(peer.name for peer in initial.peers)
-    # The cluster key can't be derived from the configuration if this member joined later, or if the cluster was
-    # restored or forced from the data of another cluster.
+    # The cluster key can't be derived from the configuration if this member joined later, or if the cluster was created
+    # by a restore or a forced recovery from the data of another cluster.
     derived_key = not initial.joined and not identity.reborn
     if derived_key and cluster_key(settings.cluster_token, names) != initial.cluster_key:
         raise ConfigError(
@@ -148,7 +149,10 @@ def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster
 
 
 def warn_if_stale(settings: Settings, members: Iterable[Peer]) -> None:
-    """Logs a warning if this node, without its data, would found a cluster that lacks some of the present voters."""
+    """Logs a warning if the setting `cluster` lacks some of the present voters.
+
+    If this node lost its data, it would use that outdated list to found a separate cluster.
+    """
     voters = tuple(Member(each.name, each.address) for each in members if each.voter)
     named = {each.name for each in settings.first_members}
     if not settings.join_addresses and any(each.name not in named for each in voters):
@@ -179,7 +183,8 @@ async def join(settings: Settings) -> InitialCluster:
                 continue
             leader = next((m for m in reply.members if m.leader), None)
             if leader is not None and leader.client_address and leader.id != reply.header.member_id:
-                # Only the leader certainly knows whether a member with this id ran before.
+                # Ask the leader too, because only the leader knows for certain whether a member with this id ran
+                # before.
                 confirmed = await _ask(leader.client_address, settings, encrypted)
                 reply = reply if isinstance(confirmed, str) else confirmed
             return _joined(settings, reply)

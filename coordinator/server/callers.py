@@ -49,7 +49,7 @@ class Client:
         user: Callable[[], str] | None = None,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`Site.caller_of` describes `user`. `changed` is called after a login or logout."""
+        """See `Site.caller_of` for the argument `user`. `changed` is called after a login or logout."""
         self._access = access
         self._extra_info = extra_info
         self._token = token
@@ -60,7 +60,7 @@ class Client:
         self._node: UserNode | None = None
         """The node as the client's user sees it, or None if the client is not identified yet or was refused."""
         self._claimed = False
-        """Whether the client has sent a password while none was needed."""
+        """Whether the client sent a password while authentication was off, so that the password was not checked."""
         self.known = False
         self.accepts_stale = False
         """Whether the client of an HTTP request has asked for stale data."""

@@ -1,15 +1,17 @@
 """Keeps the garbage collector from scanning a large state over and over.
 
-A full collection visits every session and every key with old versions, and meanwhile nothing else runs: for 12 ms with
-100,000 such keys, for 400 ms with ten thousand watches on streams of their own. So when the state has doubled, or many
-watches were added, all present objects are exempted from collections (`gc.freeze`). That happens right after a full
-collection, so that no garbage is frozen. With a large state, objects are also frozen whenever many other objects have
-survived, such as the caches of gateways. A frozen object that later becomes garbage in a reference cycle is never
-freed, so the number of objects frozen for this reason is limited.
+A full collection visits every session and every key with old versions, and blocks the process meanwhile. It takes 12 ms
+with 100,000 such keys, and 400 ms with ten thousand watches that each have their own stream. So when the state has
+doubled, or many watches were added, all present objects are frozen (`gc.freeze`), which exempts them from collections.
+A full collection runs just before, so that no garbage is frozen.
 
-Frozen objects can only be unfrozen and collected all at once, which is slow. So after most watches have ended, such a
-collection only runs if the number of frozen objects shows that the watches' objects were not freed. A connection has
-about as many objects as a watch, and is counted as a watch.
+With a large state, objects are also frozen whenever many new long-lived objects have built up, for example in the
+caches of gateways. The number of objects frozen for this reason is limited, because the collector does not free frozen
+objects that later become garbage in a reference cycle.
+
+Frozen objects can only be unfrozen and collected all at once, which is slow. So after most watches have ended, the
+frozen objects are first counted. They are only unfrozen if their number shows that the ended watches have left garbage
+behind. A connection has about as many objects as a watch, and is counted as a watch.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ Counting the objects is much quicker than collecting them.
 RETURN_S = 60.0
 """How long a collection of all objects is delayed after most watches have ended.
 
-Such a collection can take seconds, and the watches' clients may reconnect.
+The collection can take seconds, so it should not run while the watches' clients may be reconnecting.
 """
 OBJECTS_PER_WATCH = 100
 """An upper bound for the number of objects of an open watch that has its own stream."""

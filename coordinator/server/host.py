@@ -243,7 +243,8 @@ class NodeHost:
     def _address(self, name: str) -> tuple[str, bool]:
         """Returns the value of an address setting, and whether its server must use the TLS settings for clients.
 
-        Only settings declared with `address()` are accepted, because only they were checked against `insecure`.
+        Only settings declared with `address()` are accepted, because only those are checked at startup for being
+        exposed without protection.
         """
         setting, value = self._declared(name)
         if setting.listening is None or not name.endswith("_address"):
@@ -285,7 +286,10 @@ class NodeHost:
             port.bind()
 
     async def start(self) -> None:
-        """Starts the tasks, and serves `http_address`: probes and metrics are needed while the member catches up."""
+        """Starts the background tasks, and begins to serve `http_address`.
+
+        That address opens early, because health probes and metrics are needed while the member catches up.
+        """
         self._tasks.start()
         for server in self._http.values():
             await server.listener.start()
@@ -302,7 +306,7 @@ class NodeHost:
             register_health(server.listener, not_ready)
 
     async def open_for_probes(self) -> None:
-        """Begins to answer HTTP on every address. Clients are refused, and told what this node is `waiting` for."""
+        """Begins to answer health probes on every HTTP address. Clients are refused with the reason in `waiting`."""
         for name, server in self._http.items():
             server.listener.closed = self._refusal
             if name in self._tcp:
@@ -314,7 +318,7 @@ class NodeHost:
         return "" if monitors else f"this node is not ready: {self.waiting}"
 
     async def open_for_operators(self) -> None:
-        """Like `open_for_probes`, but also serves HTTP on the client port, and DNS, which only reads."""
+        """Like `open_for_probes`, but also opens the HTTP API on the client port, and the read-only DNS gateway."""
         await self.open_for_probes()
         self.listener.closed = None
         for name, port in self._udp.items():
@@ -352,7 +356,7 @@ class NodeHost:
                 transport.abort()
 
     async def stop_tasks(self) -> None:
-        """Ends the background work, while the member can still write. Idempotent."""
+        """Ends the background work. Call it while the member can still write. Idempotent."""
         await self._tasks.stop()
 
     async def send_away(self) -> None:

@@ -18,7 +18,7 @@ OPEN_MAX = 10_240
 CLIENT_PORT_SHARE = 0.4
 """The minimum share of the file descriptors that goes to `connections_max`, however many gateways are on."""
 HTTP_KEPT = 1_000
-"""If file descriptors are short, `http_connections_max` is first lowered as far as this, before any other limit."""
+"""If file descriptors are scarce, `http_connections_max` is lowered to this value before other limits are lowered."""
 
 log = structlog.get_logger()
 
@@ -26,8 +26,8 @@ log = structlog.get_logger()
 def fit_open_files(settings: Settings) -> Settings:
     """Raises the limit of open files to what the connection limits need; returns the settings to use.
 
-    If the system allows fewer open files, the connection limits are reduced, mostly in proportion: a node without a
-    free file descriptor can't write its journal, and uvloop may stop listening.
+    If the system allows fewer open files, the connection limits are reduced, mostly in proportion. Otherwise clients
+    could use up all file descriptors. The node then can't write its journal, and uvloop may stop listening.
     """
     configured = {
         name: count

@@ -122,7 +122,10 @@ class TcpEndpoint:
     log_in: bool
     drain: Callable[[float], Awaitable[None]] | None
     spare: Callable[[], int] = int
-    """Returns how many connections `accept` can take beyond the limit by closing others; see `Connections.spare`."""
+    """Returns how many connections may be accepted beyond the limit, because anonymous ones can be closed for them.
+
+    See `Connections.spare`.
+    """
     closed: Callable[[], bool] | None = None
     """Returns whether the member is too stale for new connections. If None, each request is checked instead."""
 

@@ -41,7 +41,10 @@ class Request(msgspec.Struct, frozen=True):
     user: str
     password_hash: str
     expires_s: float
-    """The expiry time in seconds since 1970. It keeps a request left by a killed command from taking effect later."""
+    """The expiry time in seconds since 1970.
+
+    If the command is killed and leaves its request file behind, the request must not take effect much later.
+    """
 
 
 class Reply(msgspec.Struct, frozen=True):

@@ -82,17 +82,17 @@ HAND_OVER_SHARE = 0.5
 """The share of `drain_ms` in which a leader that stops tries to transfer its leadership."""
 
 ELECTIONS_AWAITED = 3
-"""A node that starts waits for a leader for as long as this many elections may take. Then it serves clients anyway."""
+"""The number of election timeouts for which a starting node waits for a leader before it serves clients anyway."""
 
 POLL_S = 0.01
 POLL_WAITING_S = 0.1
 """How often a starting node checks whether it may serve clients.
 
-`POLL_S` applies until the time of `ELECTIONS_AWAITED` has passed, and `POLL_WAITING_S` applies afterwards.
+`POLL_S` applies for the first `ELECTIONS_AWAITED` election timeouts, and `POLL_WAITING_S` applies afterwards.
 """
 
 MORE_TIME_PERIOD_S = 10.0
-"""How often a member that waits for lost entries asks systemd for more time."""
+"""How often a member extends systemd's startup timeout while it waits to get lost log entries from the leader."""
 
 NOT_STARTED = "it has not started yet"
 
@@ -116,7 +116,8 @@ def free_bytes(folder: str) -> int:
 
 def flush_disk(folder: str) -> None:
     """Makes the disk of a data folder flush its cache, without writing anything. Raises OSError."""
-    # Sync a file that never changes. Syncing any other file could consume an I/O error that its writer must see.
+    # Sync a file that never changes. The system may report a write error only once, so syncing another file could hide
+    # such an error from the code that writes that file.
     with open(Path(folder) / IDENTITY, "rb") as file:
         os.fsync(file.fileno())
 
@@ -333,8 +334,8 @@ class Server:
             restored = self.node.state.head.cluster_id < 0
             await self._catch_up(deadline)
             if not self.settings.hold_format and (restored or len(self._engine.members) == 1):
-                # The data may have an older format. No member of an older release can delay the format's upgrade here,
-                # so wait for the upgrade.
+                # The data may have an older format, so wait until the format is upgraded. In a restored or single-node
+                # cluster, no member of an older release can delay that upgrade.
                 await self._await(lambda: self.node.state.version < VERSION, deadline)
             await self._await(self._lacks_first_steps, deadline)
             if self._engine.failure is not None:
@@ -431,11 +432,11 @@ class Server:
         )
 
     async def _catch_up(self, deadline: float) -> None:
-        """Waits until this node knows a leader and has caught up; for a limited time, as there may be no majority.
+        """Waits until this node knows a leader and has caught up. Gives up at `deadline`, as there may be no majority.
 
-        Requests before that would fail because there is no leader, and many clients do not retry. A cluster's only
-        voter does not wait, because it soon elects itself. After a restore, even an only voter waits, because its
-        election raises the revision.
+        Clients that were served earlier would get errors for lack of a leader, and many clients do not retry. If this
+        node is the only voter, it need not wait, because it soon elects itself. After a restore it does wait, because
+        the first election raises the store's revision.
         """
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
         if not others and self.node.state.head.cluster_id >= 0:
@@ -504,7 +505,8 @@ class Server:
         await self._health.stop()
         self.node.drain()
         await self._host.send_away()
-        # Shortly before the time is up, the remaining writes get an error that says whether they may be applied.
+        # Shortly before `drain_ms` has passed, fail the pending writes. Each error tells the client whether its write
+        # may still be applied.
         left_s = ends_at - loop.time()
         giving_up = loop.call_later(0.9 * left_s, self.node.give_up)
         await self._grpc.stop(left_s)
@@ -535,16 +537,16 @@ def _peer_tls_mode(settings: Settings) -> str:
 
 
 def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
-    """Kills this process if it has not ended after this time. As after a power cut, no acknowledged write is lost.
+    """Kills this process if it has not ended after `seconds`. This is safe, because acknowledged writes are on disk.
 
-    Before that, it prints what all threads and tasks are waiting for.
+    Before the process is killed, the stacks of all threads and tasks are printed.
     """
 
     def end() -> None:
         log.critical("the node did not stop in time and is killed; its threads and tasks follow")
         faulthandler.dump_traceback(all_threads=True)
-        # The event loop still runs in another thread, so the tasks may change meanwhile. On Python 3.11, a garbage
-        # collection would even let that thread free a frame while it is being read.
+        # The event loop still runs in another thread, so the tasks may change meanwhile. Disable garbage collection,
+        # because on Python 3.11 a collection could let that thread run and free a frame that is being read here.
         gc.disable()
         with contextlib.suppress(Exception):
             for task in asyncio.all_tasks(loop):
@@ -590,7 +592,7 @@ async def serve(settings: Settings) -> None:
         return
     settings = fit_open_files(settings)
     report_capped(settings)
-    # This warning precedes the loading of the state, which a node with too little memory does not survive.
+    # Warn before loading the state, because a node with too little memory is killed while it loads.
     quota_bytes = settings.limits.state_size_bytes_max
     if shortage := memory.shortage(settings.name, memory_limit_bytes(), quota_bytes):
         log.warning("the memory limit is too low for the quota", **shortage._asdict())

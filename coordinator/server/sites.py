@@ -129,7 +129,7 @@ class HttpSite:
         async def as_one_user(request: web.Request) -> web.StreamResponse:
             """Runs the handler, and runs it again if the token stopped belonging to its user meanwhile.
 
-            Otherwise, the client could get the empty lists that a deleted user sees.
+            A deleted user has no permissions, so the first run may have produced a misleading empty list.
             """
             reads, node = request.method == hdrs.METH_GET, self._server.node
             while True:
@@ -156,7 +156,7 @@ class HttpSite:
                 response = _protected(self._errors(error, request))
             if self._freshness.stale.is_set() and not response.prepared:
                 if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-                    # A load balancer may choose another node for the next connection.
+                    # Close the connection, so that a load balancer can send the client's next request to another node.
                     response.force_close()
                 elif _IDENTIFIED.get() is not None:
                     response.headers[STALE] = "yes"
@@ -232,7 +232,7 @@ class HttpSite:
         return request.headers.get(hdrs.AUTHORIZATION, "")
 
     def _check(self, request: web.Request, *, reads: bool) -> None:
-        """Raises RequestError if a request lacks required TLS, or if another site's page may have sent it."""
+        """Raises RequestError if a request lacks required TLS, or if it may be a cross-site request."""
         server = self._server
         if not request.secure:
             if server.encrypted_only:
@@ -285,8 +285,8 @@ class HttpSite:
                 {"limit": str(server.waiting.limit), "applied": "no"},
             )
         user = caller.node.user if caller.known else ""
-        # If the client accepts stale data, end its wait as soon as this member becomes stale, because only a new
-        # response can be marked as stale.
+        # If the client accepts stale data, end its wait as soon as this member becomes stale. The client must learn of
+        # that, and only a new response can carry the header that marks data as stale.
         stale_wait = None if caller.accepts_stale else stale_wait or self._freshness.stale_wait_s
         server.waiting.take(user)
         try:

@@ -87,7 +87,8 @@ class Supervisor:
             try:
                 await run()
             except (Exception, asyncio.CancelledError) as error:
-                # A task that awaits something that another task has cancelled gets CancelledError, too.
+                # Re-raise only if this task itself was cancelled. CancelledError can also come from a cancelled future
+                # that the task awaited, which counts as a failure.
                 if isinstance(error, asyncio.CancelledError) and task.cancelling():
                     raise
                 self.failures[name] += 1

@@ -76,7 +76,8 @@ class Limits(Section):
     watch_backlog_batches_max: int = limit(
         1_000,
         "Maximum number of revisions queued for one watch. A watch that falls further behind reads the revisions "
-        "from history; a watch of the `Registry` service starts over with the current instances.",
+        "from history. If it is a watch of the `Registry` service, it starts over with the current instances "
+        "instead.",
         internal=True,
     )
     watch_message_size_bytes_max: int = limit(
@@ -138,9 +139,10 @@ class Limits(Section):
     )
     connection_unread_bytes_max: int = limit(
         64 * MIB,
-        "Maximum size of the data that is buffered for one client until the client reads it. Above this limit, "
-        "replies to unary calls wait, and the client is disconnected if it reads nothing for `client_stall_ms`; at "
-        "four times the limit, it is disconnected at once. Applies only if `grpc_host` is `front`.",
+        "Maximum size of the data that is buffered for one client until the client reads it. Above this limit, the "
+        "node holds back its replies to unary calls. It disconnects the client if the client then reads nothing for "
+        "`client_stall_ms`, or if the buffered data reaches four times the limit. Applies only if `grpc_host` is "
+        "`front`.",
     )
     history_revisions_max: int = limit(
         100_000, "Maximum number of revisions kept in history; older revisions are compacted."
@@ -198,7 +200,8 @@ class Limits(Section):
     logins_per_s_max: int = limit(
         10,
         "Maximum number of passwords that this node checks per second. Further logins wait in a queue that is shared "
-        "fairly among client addresses and user names. A password that this node has accepted before does not count.",
+        "fairly among client addresses and user names. A password that this node has accepted before does not count "
+        "toward the limit.",
     )
     logins_max: int = limit(
         200,
@@ -223,18 +226,21 @@ class Limits(Section):
     )
     guard_share_percent: int = limit(
         50,
-        "If more than this percentage of a service's instances have missed their keep-alives or were lost within "
-        "`guard_window_ms`, the guard (self-preservation) keeps those instances listed for a while.",
+        "If more than this percentage of a service's instances fail, self-preservation (the guard) keeps them listed "
+        "for a while. An instance counts as failed if it has missed its keep-alives or was lost within "
+        "`guard_window_ms`.",
     )
     guard_instances_min: int = limit(
         4,
-        "Minimum number of instances that a service needs for the guard (self-preservation) to protect it.",
+        "Minimum number of instances that a service needs for self-preservation (the guard) to apply. "
+        "Self-preservation keeps instances listed for a while when many of them fail at once.",
     )
     http_connections_max: int = limit(
         8_000,
-        "Maximum number of HTTP clients that a node serves at once. Each HTTP/1 connection counts, including "
-        "connections to the client port, and so does each HTTP request in progress over HTTP/2. Further clients get "
-        "status 503. Requests that wait for changes or keep a service instance registered may use 80% of this limit.",
+        "Maximum number of HTTP clients that a node serves at once. Each HTTP/1 connection counts as one client, "
+        "also on the client port. With HTTP/2, each HTTP request in progress counts as one client. Further clients "
+        "get status 503. Requests that wait for changes or keep a service instance registered may use 80% of this "
+        "limit.",
         descriptors=True,
     )
     import_keys_max: int = limit(
@@ -334,10 +340,11 @@ class Timing(Section):
     )
     scrub_pause_ms: int = timing(
         1000,
-        "Pause between steps of the memory scrub. Each step verifies that up to 1000 records in memory still match "
-        "what was applied. A pass over a million small keys takes 17 minutes. If new writes fill the whole history "
-        "meanwhile, the pass is cancelled, and the next pass is up to eight times as fast; under constant heavy "
-        "writes, it is possible that no pass completes. 0 disables the scrub.",
+        "Pause between steps of the scrub, a background scan for corrupted memory. Each step verifies that up to "
+        "1000 records in memory still match what was written. A pass over a million small keys takes 17 minutes. If "
+        "the whole history is replaced by new writes during a pass, that pass is cancelled. The next pass then runs "
+        "up to eight times as fast. Under constant heavy writes, it is possible that no pass completes. 0 disables "
+        "the scrub.",
         least=0,
         internal=True,
     )
@@ -351,8 +358,8 @@ class Timing(Section):
     )
     guard_window_ms: int = timing(
         30_000,
-        "Period over which the guard (self-preservation) counts a service's lost instances for "
-        "`guard_share_percent`. The guard then keeps those instances listed for the same period. 0 turns the guard "
+        "Period over which a service's lost instances are counted. If their share exceeds `guard_share_percent`, "
+        "self-preservation (the guard) keeps them listed for a period of the same length. 0 turns self-preservation "
         "off.",
         least=0,
     )
@@ -373,11 +380,11 @@ class Timing(Section):
     )
     client_stall_ms: int = timing(
         30_000,
-        "How long a client above `connection_unread_bytes_max` may go without reading, and how long the request "
-        "message of a unary call may take to arrive. Both timeouts apply only if `grpc_host` is `front`. The setting "
-        "also limits how long a client may take to read one part of etcd's `RangeStream` or of a streamed HTTP "
-        "response, such as an export or a watch. A client that pauses for longer is cut off, even below "
-        "`connection_unread_bytes_max`.",
+        "How long a client may go without reading once its unread data exceeds `connection_unread_bytes_max`. This "
+        "is also the time that a client has to send the request message of a unary call. Both timeouts apply only if "
+        "`grpc_host` is `front`. The setting also limits how long a client may take to read one part of etcd's "
+        "`RangeStream` or of a streamed HTTP response, such as an export or a watch. A client that pauses for longer "
+        "is cut off, even below `connection_unread_bytes_max`.",
         internal=True,
     )
     drain_ms: int = timing(
@@ -559,14 +566,14 @@ class Settings(Section):
     )
     auth_from_start: bool = switch(
         "Turn authentication on at startup, serve no client until it is on, and refuse requests to turn it off. A "
-        "new cluster gets the user `root`, who logs in with a client certificate for that name, so this setting "
-        "requires `tls_client_ca_file`, and `grpc_host` must be `front`."
+        "new cluster gets the user `root`, who logs in with a client certificate for that name. This setting "
+        "therefore requires `tls_client_ca_file`, and `grpc_host` must be `front`."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
         "for clients don't need this setting if TLS is mandatory and `tls_client_ca_file` or `login_required` is "
-        "set. `peer_address` doesn't need it if TLS between nodes is mandatory, `dns_address` doesn't need it if "
-        "`dns_allow_remote` is set, and `http_address` doesn't need it if it serves only metrics and health."
+        "set. `peer_address` doesn't need it if TLS between nodes is mandatory. `dns_address` doesn't need it if "
+        "`dns_allow_remote` is set. `http_address` doesn't need it if it serves only metrics and health."
     )
     grpc_host: str = choice(
         ("front", "grpcio"),

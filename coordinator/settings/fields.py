@@ -50,7 +50,8 @@ class Listening:
     tls: bool
     """Whether the server uses the TLS settings for clients.
 
-    If it does not, a non-loopback address requires `insecure` or `allowed_by`. `load._danger` has the exceptions.
+    If it does not, a non-loopback address requires `insecure` or `allowed_by`. See `load._danger` for the exceptions to
+    this rule.
     """
     local_port: int | None
     """The index of this port among a node's ten ports in a local cluster, or None if local clusters don't open it."""
@@ -159,7 +160,10 @@ def address(
     local_port: int | None = None,
     allowed_by: str = "",
 ) -> str:
-    """Declares a `host:port` where the node listens; without a default, it may be empty. See `Listening`."""
+    """Declares a `host:port` on which the node listens.
+
+    Users may leave the address empty if it has no `default`. See `Listening` for the keyword arguments.
+    """
 
     def parse(name: str, value: object) -> str:
         found = _text(name, value)
@@ -177,7 +181,10 @@ def items(
     check: Callable[[str, str], object] | None = None,
     most: int | None = None,
 ) -> tuple[str, ...]:
-    """Declares a list, by default empty. `check` takes the name of the setting and an item, and raises ConfigError."""
+    """Declares a list setting that is empty by default.
+
+    `check` is called with the name of the setting and each item. It raises ConfigError if the item is invalid.
+    """
 
     def parse(name: str, value: object) -> tuple[str, ...]:
         parts = value.split(",") if isinstance(value, str) else value

@@ -99,8 +99,8 @@ def _from_environment(
             continue
         name, text = variable.removeprefix(ENVIRONMENT_PREFIX).lower(), value.strip()
         table, underscore, rest = name.partition("_")
-        # Many tools pass unset variables as empty ones. So an empty variable is ignored unless the setting's default is
-        # empty too.
+        # Many tools pass an unset variable as an empty string. So ignore an empty variable, unless the setting's
+        # default is empty too.
         if table in TABLES and underscore:
             if text:
                 yield f"{table}.{rest}", text

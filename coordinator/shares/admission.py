@@ -1,8 +1,8 @@
 """Refuses commands that would exceed their author's fair share or quota, before they enter the log.
 
-The member that receives a command decides, from its applied state and its own commands in progress. It does not see
-commands in progress on other members, so together they can exceed a quota. In return, the check adds no cost to
-applying a command, and the limits can be settings of each node.
+The member that receives a command checks it against its applied state and its own commands in progress. It does not see
+commands in progress on other members, so concurrent commands on several members can exceed a quota. The advantages are
+that applying a command needs no check, and that each node can take the limits from its own settings.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Admission:
     def __init__(
         self, state: StateMachine, limits: Limits, shares: Shares, kept_share: float
     ) -> None:
-        """`kept_share` is the share of the state's quota that history and archive each keep when space is short."""
+        """When space is short, history and archive each keep the fraction `kept_share` of the state's size limit."""
         self._state = state
         self._limits = limits
         self._shares = shares
@@ -156,11 +156,13 @@ class Admission:
         branches = changes_of(command.effect, state)
         grows = command.adds_details or any(sum(size for *_, size in each) > 0 for each in branches)
         if command.session_bytes is not None:
-            # A user's first session is allowed, because a client needs a session for the request ids of its deletes.
+            # Always allow a user's first session. The user needs it to free space by deleting keys, because the ids of
+            # write requests belong to a session.
             grows = grows or bool(sessions.count)
         elif command.request is not None and command.effect is not None and not grows:
-            # Stored results also take space. A client that acknowledges its results stays below their limit, so it can
-            # still delete keys, even in transactions with conditions and reads.
+            # The result of a write is stored until the client acknowledges it, and takes space too. Count it as growth
+            # only if the user's stored results have reached their limit. A client that acknowledges its results can
+            # thus still delete keys, even in transactions with conditions and reads.
             grows = sessions.results_size_bytes >= RESULTS_SIZE_BYTES_MAX and returns_keys(
                 command.effect
             )

@@ -1,8 +1,8 @@
 """Applies the fair-share rule to the limits on writes in progress.
 
 Writes are only counted per user while at least half of a limit is in use, so that counting costs nothing under normal
-load. A user who floods a member therefore gets up to 90 % of the limit at first, and is held to its fair share as soon
-as its earlier, uncounted writes are done.
+load. A user who floods a member therefore gets up to 90 % of the limit at first. The fair share applies fully once that
+user's earlier, uncounted writes are done.
 """
 
 from __future__ import annotations

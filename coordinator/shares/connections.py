@@ -52,7 +52,7 @@ class Connections:
             self._pool.give_back(user)
 
     def claim(self, connection: Connection, user: str) -> bool:
-        """Counts a connection for the first user who uses it; returns False for a caller without a login.
+        """Charges a connection to the first logged-in user who uses it. Returns False while it remains anonymous.
 
         Raises RequestError if the user's share of the connections is used up.
         """

@@ -1,8 +1,8 @@
-"""The one rule by which users share every limit: a user may hold at most four times as much as is still free.
+"""The fair-share rule, which applies to every limit: a user may hold at most four times the amount that is free.
 
 So the first user can take 80 % of a limit, the next user 80 % of the rest, and so on. A user who holds little can
 therefore still get more. Users who hold equal amounts can together use nearly the whole limit. No share has to be
-configured, and users who take nothing cost nothing. Network switches share their buffers like this (Choudhury and Hahne
+configured, and nothing is reserved for idle users. Network switches share their buffers like this (Choudhury and Hahne
 1998, "dynamic thresholds").
 """
 
@@ -34,7 +34,7 @@ def anonymous_max(limit: int) -> int:
 
 
 class Shares:
-    """Applies the rule to the users of one member. Without a state, there are no users, and nothing is refused."""
+    """Applies the fair-share rule on one member. Without `state`, there are no users, and nothing is refused."""
 
     def __init__(self, state: StateMachine | None = None) -> None:
         self.state = state = state or StateMachine()
@@ -65,7 +65,7 @@ class Shares:
         return self.state.accounts.enabled
 
     def is_anonymous(self, user: str) -> bool:
-        """Returns whether a caller lacks a login that it needs."""
+        """Returns whether authentication is on and a caller is not logged in as an existing user."""
         accounts = self.state.accounts
         return not accounts.rights(user).root and accounts.user(user) is None
 

@@ -55,7 +55,7 @@ class QuotaTable:
         """
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()
-        """The number of refusals for each kind of quota and resource."""
+        """The number of refusals, by the kind of quota ("prefix" or "user") and the limited resource."""
         self._lengths: Counter[int] = Counter()
         self._unmeasured: dict[bytes, LimitedPrefix] = {}
 
@@ -110,7 +110,7 @@ class QuotaTable:
         return bool(self._unmeasured)
 
     def measure(self) -> None:
-        """Measures a page of the keys that existed before their quota. To be called regularly."""
+        """Adds up the sizes of the next keys that were written before their quota was set. Call it regularly."""
         left = PAGE_KEYS
         while self._unmeasured and left > 0:
             limited = next(iter(self._unmeasured.values()))

@@ -11,7 +11,7 @@ from coordinator_common.sizes import size_text
 QUOTAS_MAX = 1_000
 """The maximum number of quotas for prefixes, and also of quotas for users."""
 VERSION = 3
-"""The first version of the state in which all members enforce quotas."""
+"""The first version of the state format in which all members enforce quotas."""
 
 
 def text_of(prefix: bytes) -> str:

@@ -1,4 +1,4 @@
-"""A queue in which users take turns, however much one of them adds."""
+"""A queue in which users take turns, regardless of how many tasks each user adds."""
 
 from __future__ import annotations
 

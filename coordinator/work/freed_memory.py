@@ -1,4 +1,4 @@
-"""Returns freed memory to the system, so that a member that has installed snapshots needs no more than the others.
+"""Returns freed memory to the operating system, so that installing a snapshot doesn't enlarge the process for good.
 
 The state from a snapshot is built on a different thread than most of the state that it replaces. The C library keeps a
 heap for each thread, and memory that is freed there stays with the process. Without this module, the process would hold
@@ -15,7 +15,7 @@ def _find_trim() -> Callable[[int], int] | None:
     try:
         trim = ctypes.CDLL(None).malloc_trim
     except (OSError, AttributeError, TypeError):
-        return None  # Only glibc has it.
+        return None  # Only glibc has `malloc_trim`.
     trim.argtypes = (ctypes.c_size_t,)
     return trim
 

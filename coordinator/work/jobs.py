@@ -1,6 +1,7 @@
-"""Spreads work on many sessions or watches over several turns of the event loop, so that it never causes an election.
+"""Spreads work on many sessions or watches over several turns (iterations) of the event loop.
 
-This work doesn't wait in the scheduler, as clients must not be able to delay it.
+Done all at once, the work could delay heartbeats and cause an election. It bypasses the scheduler that queues the work
+for clients, because clients must not be able to delay it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ FREED_PER_SESSION = 10
 """Freeing this many entries of a container uses as much of the budget as looking at one session."""
 
 RECHECK_SESSIONS = 10
-"""The cost of a recheck, as a number of sessions. It is high because a recheck may end a stream or a connection."""
+"""The cost of checking one item of `Rechecks`, as a number of sessions.
+
+The cost is high because the check may end a stream or a connection.
+"""
 
 Job = Iterator[int]
 """A job yields wherever it may pause. It yields the number of sessions that it has handled since its last yield."""
@@ -95,7 +99,7 @@ class Rechecks(Generic[ItemT]):
     """Rechecks streams or connections in steps. An item that is added again while it waits is checked only once."""
 
     def __init__(self, check: Callable[[ItemT], None]) -> None:
-        """`check` may get an item that has ended meanwhile."""
+        """`check` is called for each item, even if that stream or connection has ended since it was added."""
         self._check = check
         self._jobs = Jobs()
         self._waiting: set[ItemT] = set()
@@ -104,7 +108,7 @@ class Rechecks(Generic[ItemT]):
         """Checks the first items at once, and the others in the next turns."""
         if new := [item for item in items if item not in self._waiting]:
             self._waiting.update(new)
-            # Unlike a generator, `map` continues after a check that raised.
+            # Use `map` instead of a generator, so that the remaining items are still checked if one check raises.
             self._jobs.add(map(self._step, new))
 
     def _step(self, item: ItemT) -> int:

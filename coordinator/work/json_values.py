@@ -11,7 +11,7 @@ def has_more_values(text: bytes, most: int) -> bool:
     """
     if len(text) <= most or _marks(text) <= most:
         return False
-    # A value and its name have at most four quotes.
+    # A value and its name have at most four quotation marks, so a text with more than `quotes_max` has too many values.
     quotes_max = 4 * most + 2
     parts = text.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"', quotes_max + 1)
     return len(parts) > quotes_max + 1 or _marks(b"".join(parts[::2])) > most

@@ -1,4 +1,4 @@
-"""Measures how far the event loop lags, by the delay of the member's periodic timer. All parts use this measure."""
+"""Measures how far the event loop lags, by the delay of a periodic timer. The whole node shares this measurement."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class Lateness:
         self._on_tick.append(observer)
 
     def measure(self, now: float) -> float:
-        """Returns for how long the timer is overdue, and reports a lag.
+        """Returns how long the timer has been overdue. If that exceeds `LAG_S`, reports a lag to the observers.
 
-        Code that needs to know of all lags calls this first, because after a stall, other callbacks may run before the
-        timer.
+        After a stall, other callbacks may run before the timer has reported the lag. Code that must not miss a lag
+        therefore calls this method first.
         """
         delay_s = max(now - self._due_at, 0.0)
         if delay_s > LAG_S:
@@ -40,7 +40,7 @@ class Lateness:
         return delay_s
 
     def tick(self, now: float, next_at: float) -> None:
-        """Called by the timer, which is due again at `next_at`."""
+        """Records a tick of the timer. `next_at` is when the next tick is due."""
         delay_s = self.measure(now)
         self._due_at = next_at
         for observer in self._on_tick:

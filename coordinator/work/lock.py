@@ -11,9 +11,10 @@ from coordinator.work.scheduler import Turn, current_scheduler
 
 
 class TurnLock:
-    """A FIFO lock that many waiters can get in one turn of the event loop, for as long as the scheduler has time.
+    """A FIFO lock that can pass through many waiters in one turn of the event loop, within the scheduler's budget.
 
-    `asyncio.Lock` serves only one waiter per turn, while a flood of requests adds many new waiters in each turn.
+    `asyncio.Lock` would fall behind: it serves only one waiter per turn, while a flood of requests adds many new
+    waiters in each turn.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,8 @@
-"""Gives the work for clients a time budget in each turn of the event loop.
+"""Gives the work for clients a time budget in each turn (iteration) of the event loop.
 
-Work is done at once while the turn has time left. The rest waits in a queue for each user and kind of work, and the
-queues take turns. Consensus and keep-alives never wait here, so they run in every turn. A user whose queues have grown
-too long is told to try again later.
+Work is done at once while the turn has time left. The remaining work waits in queues, one for each user and kind of
+work, which are served round-robin. Consensus and keep-alives never wait here, so they run in every turn. A user whose
+queues have grown too long is told to try again later.
 
     if not scheduler.has_time():
         await scheduler.turn(user, Kind.REQUESTS)
@@ -27,21 +27,30 @@ from coordinator.thresholds import LAG_S
 TURN_S = 0.004
 """The time budget for clients' work in one turn of the event loop. Work that has begun is not interrupted."""
 BACKLOG_FACTOR = 3
-"""While admitted requests pile up, the budget is this multiple of the time that the loop spent outside the queues."""
+"""The factor by which the budget is computed while admitted requests pile up.
+
+The budget is then this multiple of the time that the loop has spent on other work since it last served the queues.
+"""
 TURN_S_MAX = 0.04
 TURNS_PER_ELECTION = 15
 """The budget never exceeds `TURN_S_MAX`, or the shortest election timeout divided by `TURNS_PER_ELECTION`."""
 SLICE_S = 0.002
-"""How long one queue is served before the next one."""
+"""The length of a slice, which is the time for which one queue is served before the next queue."""
 OVERRUN_S = 0.016
-"""When a turn has exceeded its budget by this much, even small input waits, unless it may be a keep-alive."""
+"""Once a turn has exceeded its budget by this much, even small requests wait to be parsed.
+
+Input that may be a keep-alive is still parsed at once.
+"""
 
 READ_WAIT_S_MAX = 1.0
 """A user's new reads and watches are refused while they would have to wait for longer than this."""
 WAIT_S_MAX = 2.5
 """All new requests of a user are refused while they would have to wait for longer than this."""
 EXCESS_PER_SLICE = 4
-"""The maximum number of requests refused in one slice. Most of a refusal's cost comes later, with the retry."""
+"""The maximum number of requests refused in one slice.
+
+A time limit is not enough for refusals, because most of their cost arises later, when the clients retry.
+"""
 
 DELAY_S_MAX = 0.05
 """The maximum delay that other work or a pause of the process can add to the measured time of a slice."""
@@ -67,7 +76,7 @@ class Kind(enum.IntEnum):
     RESUMED = enum.auto()
     """Resuming a watch that its client had open before."""
     READS = enum.auto()
-    """Answering a read for which the state is fresh enough."""
+    """Answering a read, once this member's state is recent enough for it."""
     EVENTS = enum.auto()
     """Sending new changes to a subscriber."""
     LONG = enum.auto()
@@ -77,7 +86,7 @@ class Kind(enum.IntEnum):
     EXCESS_READS = enum.auto()
     """Refusing a read; see `Scheduler.refuse_slowly`."""
     EXCESS_WRITES = enum.auto()
-    """Refusing a request that is not a read. It may be a keep-alive."""
+    """Refusing any other request, such as a write or a keep-alive."""
 
 
 _EXCESS = (Kind.EXCESS_READS, Kind.EXCESS_WRITES)
@@ -95,7 +104,8 @@ _BACKLOG_S = {
 }
 """The waiting times, by kind of work, above which the time budget grows.
 
-Waiting watches don't make it grow, because in a reconnect storm the clients' keep-alives must come first.
+A backlog of watches doesn't enlarge the budget. When many clients reconnect at once, the loop needs the time for their
+keep-alives.
 """
 
 
@@ -188,8 +198,8 @@ class Scheduler:
             return True
         if self._budget_given:
             return False
-        # The budget starts on first use, because starting it in each turn would cost a callback each time. So a turn
-        # may also use the rest of an earlier budget.
+        # Start the budget when it is first needed. Starting it at the beginning of every turn would cost one callback
+        # per turn. As a result, a turn may also use time that is left over from an earlier turn's budget.
         self._ends_at, self._budget_given = now + TURN_S, True
         self._schedule()
         return True
@@ -231,9 +241,10 @@ class Scheduler:
             raise overloaded(wait_ms)
 
     async def refuse_slowly(self, user: str, *, reads: bool) -> None:
-        """Like `admit`, for a request that has not passed the `REQUESTS` queue yet and that blocks its connection.
+        """Refuses a request as `admit` does, but first makes the refusal wait in a queue.
 
-        The refusal waits for its turn. Otherwise, callers that retry at once would use up the loop's time.
+        Without the wait, clients that retry at once would use up the loop's time. Use this method for a request that
+        blocks its connection and has not passed the `REQUESTS` queue yet.
         """
         if self.retry_after_ms(user, reads=reads) or self.retry_after_ms(user):
             await self.turn(user, Kind.EXCESS_READS if reads else Kind.EXCESS_WRITES)
@@ -298,7 +309,8 @@ class Scheduler:
     def _budget_s(self, now: float) -> float:
         """Returns this turn's budget, which grows while the queues have a backlog.
 
-        Accepting, parsing and refusing happen outside of the queues, and would otherwise take most of the time.
+        Connections are accepted, and requests are parsed and refused, outside the queues. With a fixed budget, that
+        work would leave little time for the queued requests.
         """
         grown_s = min(BACKLOG_FACTOR * (now - self._left_at), self._budget_s_max)
         grows = grown_s > TURN_S and any(

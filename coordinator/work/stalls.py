@@ -97,7 +97,8 @@ class StallMonitor:
     def _sample(self, _signal: int, frame: FrameType | None) -> None:
         """Attributes all the time since the last sample to the current stack.
 
-        Counting samples would not do, because a long call into C is sampled only once, when it returns.
+        Counting the samples instead would give a wrong picture, because a long call into C is sampled only once, when
+        it returns.
         """
         now = time.monotonic()
         seconds = now - max(self._sampled_at, self._due_at)

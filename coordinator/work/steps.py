@@ -16,7 +16,10 @@ from time import perf_counter
 from coordinator.work.scheduler import SLICE_S, Kind, current_scheduler
 
 SMALL_BYTES_MAX = 1024
-"""Input up to this size is parsed at once, even if the loop's turn has no time left. A keep-alive is smaller."""
+"""Input up to this size is parsed at once, even if this turn of the event loop has no time left.
+
+Session keep-alives are below this limit, so they don't wait to be parsed.
+"""
 
 
 class TimeSlicer:
@@ -47,6 +50,6 @@ class TimeSlicer:
 
 
 async def before_parsing(user: str, content: bytes) -> None:
-    """Waits for a slice, unless the body of a request is small."""
+    """Waits until the scheduler has time for parsing a request's body. A small body needs no wait."""
     if len(content) > SMALL_BYTES_MAX:
         await TimeSlicer(user).pause()

@@ -26,7 +26,10 @@ class RegistryHolds:
         self._renewing: Renewing = renewing or (lambda *_: nullcontext())
 
     async def hold(self, stream: WatchedStream[registry_pb2.HoldRequest, Message]) -> None:
-        """Registers the instance until the client ends the call. Sends its status after each change, and as a ping."""
+        """Registers the instance until the client ends the call.
+
+        Sends the instance's status after each change, and repeats it regularly as a ping.
+        """
         if (request := await stream.receive()) is None:
             return
         node, ttl_ms = self._node, request.ttl_ms or held_instance.TTL_MS

@@ -57,7 +57,7 @@ def audience_of(
     | registry_pb2.RegistryWatchRequest
     | registry_pb2.FollowRequest,
 ) -> Audience:
-    """Returns the audience of the current request, which decides whether it gets proxies or instances."""
+    """Returns the request's `Audience`, which decides whether the client gets instances or their proxies."""
     return Audience.of(CLIENT.get(), request.proxies if request.HasField("proxies") else None)
 
 

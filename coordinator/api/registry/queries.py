@@ -104,7 +104,7 @@ class RegistryQueries:
     # --- Follow -------------------------------------------------------------------------------------
 
     async def follow(self, stream: Stream[registry_pb2.FollowRequest, Message]) -> None:
-        """Sends the endpoints that a caller should use, and again after each change, until the client ends the call."""
+        """Sends the endpoints that the client should call, and resends them after each change until the call ends."""
         request = await stream.receive()
         if request is None:
             return
@@ -244,7 +244,10 @@ def _added(
 
 
 def _changes(step: Step, matches: InstanceFilter) -> Iterable[bytes]:
-    """Returns the encoded changes of a step; all clients with the same filter share them, unless the step is large."""
+    """Returns the encoded changes of one revision.
+
+    Unless there are many changes, the encoding is cached for all clients with the same filter.
+    """
     known = step.rendered.get(matches)
     if known is None:
         seen = listing.seen_changes(step, matches)
@@ -253,4 +256,4 @@ def _changes(step: Step, matches: InstanceFilter) -> Iterable[bytes]:
         if len(first) > SHARED_CHANGES_MAX:
             return made
         known = step.rendered[matches] = tuple(made)
-    return known  # type: ignore[return-value]  # only this function puts something there
+    return known  # type: ignore[return-value]  # only this function writes this entry

@@ -11,7 +11,7 @@ from coordinator.settings.core import KIB, MIB, Limits
 STOP_EXCESS_S = 1.0
 """How long after the grace period a stopping server still waits for cancelled calls to end."""
 PIPELINE_MESSAGE_SIZE_BYTES_MIN = 2 * MIB
-"""Messages up to this size are always read, whatever the limit of one request, as they may belong to a pipeline."""
+"""Messages up to this size are read even if requests have a lower limit, as one message may carry many requests."""
 METADATA_SIZE_BYTES_MAX = 16 * KIB
 KEEP_ALIVE_S = 10.0
 """A client that has sent nothing for this long gets a PING, so that streams of vanished clients are freed."""
@@ -30,7 +30,10 @@ def receive_size_bytes_max(limits: Limits) -> int:
 
 
 def send_size_bytes_max(limits: Limits) -> int:
-    """Returns the maximum size of a sent message. It exceeds the limits on replies, which only count keys."""
+    """Returns the maximum size of a sent message.
+
+    It exceeds the configured limits on replies, because those don't count the overhead of the encoding.
+    """
     return max(4 * limits.txn_reply_size_bytes_max, 2 * limits.etcd_reply_size_bytes_max)
 
 

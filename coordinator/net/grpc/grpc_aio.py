@@ -70,8 +70,8 @@ class _AioCall:
         return None if message is grpc.aio.EOF else message
 
     async def send(self, response: Any) -> None:
-        # Shield the write, because grpcio accepts no status while a message is being sent, even if the write was
-        # cancelled.
+        # Shield the write from cancellation, so that `settle` can wait for its end. grpcio can't send the call's final
+        # status while a message is being sent, even if the write was cancelled.
         self._write = write = asyncio.ensure_future(self._context.write(response))
         write.add_done_callback(_retrieve)
         await asyncio.shield(write)
@@ -142,7 +142,7 @@ class _RevocationCheck:
 
     @contextmanager
     def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
-        """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
+        """Guards a call. Raises RequestError if its certificate is already revoked, or is revoked during the block."""
         if refusal := self._refusal(context):
             raise _revoked() if is_revocation(refusal) else _not_valid(refusal)
         task = asyncio.current_task()
@@ -321,7 +321,7 @@ class GrpcAioServer:
     async def set_serving(self, serving: bool) -> None:
         """Sets the state of all services in the health service.
 
-        The server as a whole, with the empty name, is serving until it stops.
+        The empty service name stands for the whole server. Its state remains SERVING until the server stops.
         """
         state = health_pb2.HealthCheckResponse.ServingStatus.ValueType
         status = state(
@@ -337,7 +337,8 @@ class GrpcAioServer:
         """Accepts no more connections, lets calls in progress finish for `grace_s`, then ends them.
 
         grpcio sends GOAWAY only when it stops accepting calls, so a call that arrives at that moment ends with
-        CANCELLED. That is rare, while refusing calls earlier would be an error for every client that continues to call.
+        CANCELLED. That is rare. Refusing calls before the GOAWAY would be worse, because every client that still makes
+        calls would get errors.
         """
         try:
             async with asyncio.timeout(grace_s + STOP_EXCESS_S):

@@ -34,7 +34,7 @@ log = structlog.get_logger()
 
 
 class _ForeignErrors(logging.Filter):
-    """Keeps malformed requests out of the log. Their sender gets an error, and could otherwise flood the log."""
+    """Keeps malformed requests out of the log, so that a client can't flood it. The client still gets an error."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         error = record.exc_info[1] if record.exc_info else None
@@ -51,7 +51,7 @@ server_log.addFilter(_ForeignErrors())
 
 
 class Stopping(CoordinatorError):
-    """The listener stops, so an endless response, such as a watch or a long poll, has to end."""
+    """Raised when the listener stops, to end a long-running response such as a watch or a long poll."""
 
 
 class HttpListener:
@@ -72,7 +72,7 @@ class HttpListener:
         self._app = web.Application(client_max_size=body_size_bytes_max)
         self._by_router: Route
         self._only: Route | None = None
-        """The handler of all requests, if there is one."""
+        """The catch-all handler, which bypasses the router, or None if no such handler is registered."""
         self.probes: dict[str, Route] = {}
         """The GET handlers of the health probes, by path. They take precedence over all other handlers."""
         self.closed: Callable[[web.Request], str] | None = None
@@ -91,7 +91,7 @@ class HttpListener:
     @property
     def connection_count(self) -> int:
         """The number of open connections."""
-        # Asking aiohttp would copy its list of all connections each time a connection is accepted.
+        # Use our own count. aiohttp would copy its list of all connections, and this runs for each new connection.
         return self.connections.count
 
     def transports(self) -> list[asyncio.Transport]:
@@ -170,7 +170,8 @@ class HttpListener:
             if isinstance(error, ConnectionError) and (
                 request.transport is None or request.transport.is_closing()
             ):
-                # The client is gone, so this response is never sent. aiohttp would log an exception as an error.
+                # The client is gone. Return a response that is never sent, because aiohttp would log a raised
+                # exception.
                 return web.Response(status=503)
             log.exception("an HTTP request failed", path=request.path)
             return web.json_response({"error": "internal error", "code": 500}, status=500)

@@ -1,8 +1,8 @@
 """Decides to which addresses the nodes may send webhooks: only to those in networks that the operator allows.
 
-A user who may register a webhook chooses where a node connects to (a risk of SSRF). So allowing a large network such as
-`10.0.0.0/8` or `0.0.0.0/0` does not allow the special addresses whose services trust every caller that can reach them.
-The operator has to allow those addresses explicitly.
+A user who may register a webhook chooses where a node connects to (a risk of SSRF). Services at some special addresses,
+such as loopback and cloud metadata addresses, trust every caller that can reach them. The operator therefore has to
+allow those addresses explicitly. Allowing a larger network such as `0.0.0.0/0` is not enough.
 """
 
 from __future__ import annotations

@@ -18,5 +18,5 @@ async def send_once(
     except aiohttp.ClientConnectorError:
         raise
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        # aiohttp retries after these two exceptions, but not after their base class.
+        # aiohttp retries after these two exceptions. Raise their base class instead, which causes no retry.
         raise aiohttp.ClientConnectionError(str(error)) from error

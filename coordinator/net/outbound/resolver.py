@@ -119,7 +119,7 @@ class Resolver:
         except (OSError, UnicodeError):
             found = await self._resolve_name(host, port)
         if host == "::":
-            # Programs in Go report this address for "all interfaces", and Go's dialer then also tries IPv4.
+            # Go programs report "::" when they listen on all interfaces. Try IPv4 too, as Go's own dialer does.
             found = [*found, Address(socket.AF_INET, "0.0.0.0", port)]
         admitted = [address for address in found if self._networks.admit(address)]
         if not admitted:

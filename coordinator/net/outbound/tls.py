@@ -49,7 +49,8 @@ def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
 def import_aiohttp_without_authorities() -> None:
     """Imports aiohttp without the system's CA certificates, which it would load twice and most nodes never use.
 
-    aiohttp's requests with TLS then need a `client_context`. Must be called before any thread starts.
+    Afterwards, each HTTPS request must pass a context from `client_context`. Call this function before any thread
+    starts.
     """
     before = os.environ.get(AUTHORITIES_VARIABLE)
     os.environ[AUTHORITIES_VARIABLE] = os.devnull

@@ -58,13 +58,13 @@ from coordinator_common.http2.server import ServerConnection
 UNSENT_BYTES_MAX = 64 * 1024
 """A method can't send while more than this many bytes of its stream wait for the flow-control window."""
 FLUSH_BYTES = 128 * 1024
-"""More output than this is written at once, not at the end of the event loop's turn."""
+"""Once this much output has built up, it is written immediately instead of at the end of the event loop's turn."""
 READING_PAUSES_BYTES = 8 * MIB
 """While a client has more than this left to read, its input is not read, so that it can't request more."""
 UNREAD_BYTES_FACTOR = 4
 """A connection is aborted at once if its unread output exceeds this multiple of `connection_unread_bytes_max`."""
 PARSED_BYTES = 32 * 1024
-"""How much input is parsed in one step. While more than this waits, nothing is read."""
+"""How much input is parsed in one step. Reading from the socket pauses while more than this is unparsed."""
 RESUMED_PER_TURN = 64
 """How many waiting methods are checked and resumed in one turn of the event loop."""
 SHARED_BYTES_MIN = 4 * 1024
@@ -147,7 +147,10 @@ class FrontConnection(asyncio.Protocol):
         self._input_pinged_at = math.inf
         """When `INPUT_PING` was sent, or infinity if no answer is outstanding."""
         self._input_late_until = -math.inf
-        """Until this time, input counts as late, because it arrived while the answer to `INPUT_PING` was delayed."""
+        """Until this time, the input being parsed is assumed to have waited too long in the socket's buffers.
+
+        It is set when the answer to `INPUT_PING` is late, because more input has queued up behind that answer.
+        """
         self._urgent_id = 0
         """The id of this connection's newest keep-alive stream."""
 
@@ -223,10 +226,10 @@ class FrontConnection(asyncio.Protocol):
     def _is_parsed_at_once(self, data: bytes) -> bool:
         if len(data) > SMALL_BYTES_MAX:
             return len(data) <= PARSED_BYTES and self.server.scheduler.has_time()
-        # If this turn of the loop is far over its time budget, defer only new calls, which cost much more than messages
-        # of open streams. Don't defer them on a connection with a keep-alive stream, because they would hold up the
-        # keep-alives behind them. Don't defer PINGs either: without an answer, the client closes the connection, which
-        # looks like a crash.
+        # Small input is deferred only if this turn of the loop is far over its time budget. Even then, there are three
+        # exceptions. Messages of open streams are parsed, because they cost much less than new calls. All input of a
+        # connection with a keep-alive stream is parsed, because deferring it would hold up the keep-alives. PINGs are
+        # answered, because the client would otherwise disconnect and appear to have crashed.
         cheap = len(data) > 3 and data[3] in (DATA, PING)
         return cheap or self._urgent_id in self.calls or not self.server.scheduler.is_overrun()
 
@@ -339,7 +342,7 @@ class FrontConnection(asyncio.Protocol):
         return self._user or ""
 
     def give_way(self) -> asyncio.Future[None]:
-        """Returns a future for a sender to await after it has written much."""
+        """Returns a future that a sender awaits after a large write, so that other work can run."""
         return self.server.scheduler.turn(self.user, Kind.LONG)
 
     def expect_acknowledgements(self, timeout_s: float) -> dead_peers.Unanswered | None:
@@ -349,7 +352,8 @@ class FrontConnection(asyncio.Protocol):
     def divert(self, lasts: Callable[[], bool]) -> None:
         """See `DivertibleStream`."""
         self.server.diversions.add(address_of(self._transport), lasts)
-        # A server that stops has sent its GOAWAY, and a later GOAWAY must not name a higher stream id.
+        # Don't send a GOAWAY if the server is stopping. It has sent one already, and HTTP/2 forbids a later GOAWAY with
+        # a higher stream id.
         if not self.server.stopping.is_set():
             self.http2.shut_down()
             self.schedule_flush()
@@ -532,7 +536,7 @@ class FrontConnection(asyncio.Protocol):
     def abort_call(self, call: FrontCall, status: FinalStatus) -> None:
         """Ends a call with a status, and cancels its method."""
         if status is OVERDUE and self.http2.unsent(call.stream_id):
-            # The client does not read, so the status would wait behind the unsent messages.
+            # Reset the stream instead of sending a status, which would be stuck behind the client's unread messages.
             self.http2.reset(call.stream_id, ErrorCode.CANCEL)
             self._cancel(call, status.code)
             self.schedule_flush()
@@ -681,8 +685,8 @@ class FrontConnection(asyncio.Protocol):
             self._waiting_for_transport[stream] = None
         else:
             self._waiting_for_window[stream] = None
-            # Force a new check, because when this stream's data has been sent, `unsent_total` may be back at the value
-            # of the last check.
+            # Force `_resume_after_window` to look at the waiting streams again. It normally does so only if
+            # `unsent_total` has changed, but that total may be back at its old value once this stream's data is sent.
             self._checked_unsent_total = None
         await writable.wait()
 
@@ -726,8 +730,8 @@ class FrontConnection(asyncio.Protocol):
     def check(self, now: float) -> None:
         """Checks periodically that the client is still there, reads, and completes its requests."""
         if self._waiting_for_window:
-            # Recheck all waiting streams. If some windows opened by as much as others were used, `unsent_total` is
-            # unchanged.
+            # Recheck all waiting streams, in case an opened window was missed. That happens if one stream's unsent data
+            # shrinks by as much as another's grows, which leaves `unsent_total` unchanged.
             self._unchecked_streams = len(self._waiting_for_window)
             self.schedule_flush()
         verdict = self._liveness.check(
@@ -743,7 +747,8 @@ class FrontConnection(asyncio.Protocol):
         elif verdict is Verdict.SILENT:
             self.server.statistics.connections_silent += 1
             for call in self.calls.values():
-                # The client may merely be paused, so tell the method that the server has ended the call.
+                # Mark the call as ended by the server, so that the method doesn't assume that the client has crashed.
+                # The client may merely be paused.
                 if type(call) is StreamCall and call.task is not None:
                     call.task.cancel(ENDED_BY_SERVER)
             self._transport.abort()
@@ -966,8 +971,8 @@ class UnaryCall(FrontCall):
         connection = self.connection
         connection.calls_without_message -= 1
         scheduler = connection.server.scheduler
-        # A large message begins at once. It has already waited in the input queue, and no limit would cover its memory
-        # if it waited again here.
+        # Start a call with a large message at once. The message has already waited to be parsed, and no limit would
+        # bound the memory of large messages that wait here.
         if scheduler.has_time() or len(message) > SMALL_BYTES_MAX:
             self._begin(message)
         else:
@@ -1071,7 +1076,10 @@ class StreamCall(FrontCall):
     ) -> None:
         super().__init__(connection, stream_id, headers, route)
         self._messages: deque[bytes] | None = None
-        """The received messages, or None. An empty queue would take more memory than the rest of an idle stream."""
+        """The messages that the method has not taken yet, or None if there are none.
+
+        None saves memory: an empty deque is larger than all the rest of an idle stream.
+        """
         self._message_arrived: asyncio.Future[None] | None = None
         self._unreturned = 0
         """The number of received bytes for which the client has not got flow-control credit back yet."""

@@ -12,7 +12,7 @@ SLOT_S = 0.01
 DISTANT_S = 7 * 86_400.0
 """The longest timeout. A call with a later deadline expires after this time."""
 EMPTIED_MAX = 4_096
-"""After this many slots became empty before their time, all empty slots are removed."""
+"""Empty slots are cleaned up once this many slots have lost all their calls before they were due."""
 
 
 class CallWithDeadline(Protocol):
@@ -51,7 +51,7 @@ class Deadlines:
             calls[call] = None
 
     def remove(self, call: CallWithDeadline) -> None:
-        """Removes a call that has ended. Its slot remains until it is due, as most slots are shared by many calls."""
+        """Removes a call that has ended. Its slot is kept even if it is empty, because new calls may use it."""
         calls = self._slots.get(call.slot)
         if calls is not None:
             calls.pop(call, None)

@@ -10,8 +10,9 @@ from collections.abc import Callable
 GREETING_DELAY_S = 0.6
 """How long the server delays its HTTP/2 greeting to a diverted host.
 
-gRPC tries one more address every 0.25 s, so this delay lets a client skip two diverting servers. Our client library
-waits for 0.7 s or more, so it can still connect.
+While a server does not answer, gRPC clients try a further address every 0.25 s. With this delay, a client reaches a
+third server even if the first two both delay it. Our client library waits at least 0.7 s for the greeting, so it can
+still connect here.
 """
 HOSTS_MAX = 10_000
 """The maximum number of diverted hosts. Beyond it, the host that was diverted longest ago is forgotten."""

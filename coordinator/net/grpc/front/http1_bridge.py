@@ -166,7 +166,7 @@ class ClientConnection(Protocol):
         """Counts bytes that were given to `http2`; returns whether the caller should let other tasks run now."""
 
     def give_way(self) -> asyncio.Future[None]:
-        """Returns a future for a sender to await after it has written much."""
+        """Returns a future that a sender awaits after a large write, so that other work can run."""
         ...
 
     def is_full(self, stream: Exchange) -> bool:
@@ -207,7 +207,10 @@ class Exchange(asyncio.Transport):
         """Whether the response is complete, or the client is gone."""
         self._reading = True
         self._received = bytearray()
-        """Content that the server has not read. Flow control limits its size, as no credit is returned for it."""
+        """The part of the request body that the HTTP server has not read yet.
+
+        Its size is bounded, because the client's flow-control window only reopens when the server reads.
+        """
         self._unreturned = 0
         self._last_chunk_due = False
         """Whether the end of the chunked content is still to be forwarded."""
@@ -313,12 +316,12 @@ class Exchange(asyncio.Transport):
         self._connection.http2.send_data(self.stream_id, b"", True)
         self._remove()
         if self._received or not self._ended:
-            # Disconnect the HTTP server, which would wait for the rest of the request. After a complete request, it
-            # closes the connection itself.
+            # The HTTP server has answered without receiving the whole request, and would keep waiting for the rest. So
+            # close its connection. After a complete request, the server closes the connection itself.
             self._disconnect()
 
     def shut_down(self) -> None:
-        """Ends a response that has begun, as it may never end by itself, like a watch."""
+        """Cuts off the response if it has begun, because a streamed response such as a watch never ends by itself."""
         if self._response.begun:
             self.end()
 

@@ -8,7 +8,7 @@ from coordinator.net.grpc.common import KEEP_ALIVE_S, KEEP_ALIVE_TIMEOUT_S
 from coordinator.settings.core import Limits, Timing
 
 LINGER_S = 0.5
-"""How long a client that reads nothing may keep a connection open that the server has closed."""
+"""After the server has closed its side, it aborts the connection if the client reads nothing for this long."""
 
 
 class Verdict(enum.Enum):

@@ -60,9 +60,10 @@ class FrontCollector(Collector):
             yield GaugeMetricFamily(PREFIX + name, text, value=float(value))
         connections = CounterMetricFamily(
             PREFIX + "connections",
-            "Connections to the client port, by `fate`. `accepted` counts all connections. Of these, `refused` "
-            "exceeded `connections_max`, `handed_on` were passed to the HTTP/1 server, `silent` were closed because "
-            "the client did not respond, and `stalled` were closed because the client did not read.",
+            "Connections to the client port, by outcome (the label `fate`). `accepted` counts all connections. "
+            "`refused` counts those that exceeded `connections_max`, and `handed_on` those that were passed to the "
+            "HTTP/1 server. `silent` counts those closed because the client did not respond, and `stalled` those "
+            "closed because it did not read.",
             labels=["fate"],
         )
         for fate in ("accepted", "refused", "handed_on", "silent", "stalled"):

@@ -58,7 +58,10 @@ def detect_protocol(data: bytes) -> ClientProtocol:
 
 
 def try_again(data: bytes) -> bytes:
-    """Returns an "overloaded" reply in the protocol of the first bytes, `data`. It says that no request was served."""
+    """Returns a reply that tells the client that the server is overloaded and has served none of its requests.
+
+    `data` holds the client's first bytes, which decide whether the reply uses HTTP/1 or HTTP/2.
+    """
     if detect_protocol(data) is ClientProtocol.HTTP1:
         return HTTP1_OVERLOADED
     return settings([]) + goaway(0, ErrorCode.NO_ERROR, b"overloaded")

@@ -68,7 +68,10 @@ def routes_of(services: Sequence[Service]) -> Routes:
 
 
 class RequestHeaders:
-    """The parsed headers of a call. If `refusal` is set, it is the whole response, and other fields may be unset."""
+    """The parsed headers of a call.
+
+    If the call must be refused, `refusal` holds the response to send, and the other fields may be unset.
+    """
 
     __slots__ = (
         "_fields",

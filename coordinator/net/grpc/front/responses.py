@@ -1,6 +1,7 @@
 """Header blocks of gRPC responses. The blocks that nearly all calls share are encoded once.
 
-The fields follow the protocol document "gRPC over HTTP2". No block uses a dynamic table, so any client can read it.
+The fields follow the protocol document "gRPC over HTTP2". No block uses HPACK's dynamic table, which differs between
+connections, so the same bytes can be sent to every client.
 """
 
 from __future__ import annotations

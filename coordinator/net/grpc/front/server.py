@@ -31,12 +31,12 @@ CHECK_INTERVAL_S = 1.0
 """How often all connections are checked for silent and slow clients."""
 CHECKED_AT_ONCE = 250
 CHECK_STEPS_MAX = 16
-"""The maximum number of steps in which connections are checked, if there are more than `CHECKED_AT_ONCE`.
+"""The maximum number of steps into which one pass over all connections is divided.
 
-Four steps run in each `CHECK_INTERVAL_S`.
+A step checks `CHECKED_AT_ONCE` connections, or more if needed. Four steps run in each `CHECK_INTERVAL_S`.
 """
 GOAWAY_SHARE = 0.5
-"""Share of the grace period in which clients may confirm the GOAWAY."""
+"""The fraction of the shutdown's grace period for which the server waits until clients have read its GOAWAY frame."""
 
 log = structlog.get_logger()
 
@@ -129,8 +129,8 @@ class FrontServer:
                 state.users.connections.full,
                 backlog=BACKLOG,
                 try_again=try_again,
-                # Consider only the queue in which the input of new connections waits: waiting watches must not keep
-                # clients out during a reconnect storm.
+                # The server counts as busy only if the input of new connections has to wait. Other queues are ignored,
+                # so that a backlog of watches doesn't lock out clients when many of them reconnect at once.
                 busy=lambda: state.scheduler.wait_s("", Kind.INPUT) > WAIT_S_MAX,
             )
             for bound in self._sockets
@@ -186,7 +186,7 @@ class FrontServer:
     async def set_serving(self, serving: bool) -> None:
         """Sets the state of all services in the health service.
 
-        The server as a whole, with the empty name, is serving until it stops.
+        The empty service name stands for the whole server. Its state remains SERVING until the server stops.
         """
         state = health_pb2.HealthCheckResponse
         for service in self._services:
@@ -197,7 +197,7 @@ class FrontServer:
 
         The server immediately sends a GOAWAY, which asks clients to make new calls elsewhere. Calls that they make
         before they read it are still served. A connection is closed when its client has read the GOAWAY and has all its
-        responses. So the server refuses no call that would be unsafe to retry.
+        responses. This way, no call fails that its client could not safely retry.
         """
         for bound in self._sockets:
             bound.close()

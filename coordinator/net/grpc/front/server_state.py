@@ -159,7 +159,7 @@ class ServerState:
         self.diversions = Diversions()
         self.stopping = asyncio.Event()
         self.stopping_refusal: Refusal | None = None
-        """The response to new streaming calls while the server stops. Unary calls are served to the end."""
+        """The response to new streaming calls while the server stops. Unary calls are still served."""
         self.connections: dict[OpenConnection, None] = {}
         self.closed = False
         """Whether the server has stopped. A connection that was still being accepted is then closed at once."""
@@ -198,7 +198,10 @@ class ServerState:
             self._to_cancel.append(task)
 
     def _cancel_some(self) -> None:
-        """Cancels a few methods in each turn: a client may end ten thousand calls at once, and others must not wait."""
+        """Cancels a few methods in each turn of the event loop.
+
+        A client may end ten thousand calls at once. Cancelling all their methods in one turn would delay other clients.
+        """
         for _ in range(min(len(self._to_cancel), CANCELLED_PER_TURN)):
             self._to_cancel.popleft().cancel()
         if self._to_cancel:
@@ -229,6 +232,6 @@ class ServerState:
 
 
 def _may_have_started(task: asyncio.Task[Any]) -> bool:
-    """Returns whether a task has started, as far as that is known: only native coroutines show their state."""
+    """Returns False if a task has certainly not started. That can only be determined for native coroutines."""
     coroutine = task.get_coro()
     return not iscoroutine(coroutine) or getcoroutinestate(coroutine) != CORO_CREATED

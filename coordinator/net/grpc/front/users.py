@@ -1,4 +1,7 @@
-"""Applies the fair-share limits to a server's connections and calls. A connection counts for its first user."""
+"""Applies the fair-share limits to a server's connections and calls.
+
+A connection is charged to the first user who makes a call on it.
+"""
 
 from __future__ import annotations
 
