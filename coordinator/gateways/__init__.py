@@ -4,5 +4,5 @@ import sys
 
 from coordinator.plugins import interface
 
-# Gateways that were written for earlier releases import the interface by this name.
+# Gateways that were written for earlier releases import `plugins.interface` as `gateways.interface`.
 sys.modules[f"{__name__}.interface"] = interface

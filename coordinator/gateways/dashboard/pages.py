@@ -37,7 +37,7 @@ HEADERS = {
 }
 
 UI = "/{path:ui(?:/.*)?}"
-"""The path of Consul's dashboard, which redirects to `/` because users of Consul look there."""
+"""The path at which users of Consul expect a dashboard. It redirects to `/`."""
 
 _ADDRESS = re.compile(r"[A-Za-z0-9.-]+:[0-9]{1,5}")
 """Matches the addresses that a Content Security Policy can list. Its syntax excludes IPv6 addresses."""

@@ -10,7 +10,7 @@ V = TypeVar("V", bound=Sized)
 
 
 class RevisionCache(Generic[V]):
-    """Caches lists, each for one revision of its service.
+    """Caches lists that are derived from services. A list is valid for one revision of its service.
 
     If all lists together have more than `items_max` items, the least recently used lists are evicted.
     """

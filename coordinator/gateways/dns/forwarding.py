@@ -1,4 +1,4 @@
-"""Forwards queries for names outside of the domain to other resolvers."""
+"""Forwards queries for names outside of the node's DNS domains to other resolvers."""
 
 from __future__ import annotations
 

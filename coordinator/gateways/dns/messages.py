@@ -92,7 +92,7 @@ def write_answer(
 ) -> bytes:
     """Returns the encoded answer. If the records do not fit into a datagram of `room` bytes, it has the flag TC.
 
-    Over TCP, the flag is never set, as there is no other way for the client to get the rest.
+    The flag tells the client to ask again over TCP, so an answer over TCP never has it.
     """
     stream = room == MESSAGE_SIZE_BYTES_MAX
     options = write_options(query, answer.code, info)
@@ -109,7 +109,8 @@ def write_answer(
         if record.extra:
             taken.append((start + record.target_at, record))
     if answer.authority:
-        # The SOA record's name is the domain, so point to the end of the name in the question.
+        # The SOA record's name is the domain. The name in the question ends with the domain, so encode the record's
+        # name as a pointer to that suffix.
         pointer = 0xC000 | HEADER.size + query.name_size - answer.domain_size
         message.add(2, pointer.to_bytes(2, "big") + answer.authority)
     _add_addresses(message, taken)
@@ -128,7 +129,7 @@ def _fitting(
     """Returns as many records as fit into the message, regardless of the order in which they are then written.
 
     `with_addresses` reserves room for the address record of each target. Proxies such as HAProxy need these records,
-    because they use a truncated datagram as it is.
+    because they use a truncated answer without asking again over TCP.
     """
     most = min(len(records), message.room // _RECORD_SIZE_BYTES_MIN)
     first = for_client(records, wire_of, client, most)

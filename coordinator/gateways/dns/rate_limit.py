@@ -1,8 +1,8 @@
 """Limits the rate of large answers over UDP for each client network (response rate limiting).
 
 The source address of a datagram is easy to forge. So a server whose answers are much larger than the queries could be
-used to flood others (an amplification attack). Above the rate, clients get answers that are no larger than the query,
-and tell them to ask again over TCP.
+used to flood others (an amplification attack). A client above the rate gets an empty answer, which tells it to ask
+again over TCP. That answer is no larger than the query.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ NETWORKS_MAX = 10_000
 SMALL_SIZE_BYTES_MAX = 512
 """Answers up to this size are not limited."""
 TOKEN_SIZE_BYTES = 4_096
-"""The number of bytes of an answer that cost one token. This also limits the bytes per second."""
+"""An answer costs one token for each block of this size, so the rate limit also bounds the bytes per second."""
 
 _NETWORK_SIZES = {4: 3, 16: 7}
 """Maps the size of an address to the size of its network prefix, in bytes: /24 for IPv4, and /56 for IPv6."""

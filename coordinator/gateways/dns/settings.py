@@ -58,7 +58,8 @@ class DnsSettings(Section):
     )
     dns_allow_remote: bool = switch(
         "Allow a `dns_address` that other machines can reach, even if `insecure` is not set. DNS has neither "
-        "encryption nor a login, so all these machines see the services that the user `dns` may discover."
+        "encryption nor a login, so any of these machines can look up services. Queries have the permissions of the "
+        "user `dns`."
     )
     dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
     dns_consul_domain: str = text(

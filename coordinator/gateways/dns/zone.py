@@ -1,8 +1,9 @@
 """Answers DNS queries about the services' domain from the catalog.
 
 Answers come from this node's applied state, and only contain usable endpoints. The records of a service are encoded
-once for each revision of the service. For a very large service, each query instead encodes only that client's subset of
-the instances: no client can use them all, and encoding them all would block the event loop.
+once for each revision of the service. A very large service is the exception, because encoding all its instances would
+block the event loop, and no client can use them all. Each query then encodes only the subset of the instances that its
+client gets.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class InstanceGroups:
         self.tags: dict[str, list[Instance]] = {}
         self.ports: dict[Port, list[Instance]] = {}
         self.parents: set[str] = set()
-        """Names that only exist because there are names below them: a tag `v1.2` makes `2` such a name."""
+        """The names that exist only as suffixes of longer names. For example, the tag `v1.2` adds the name `2`."""
         for instance in instances:
             for tag in dict.fromkeys(map(str.lower, instance.tags)):
                 if len(tag) > NAME_LENGTH_MAX:
@@ -121,9 +122,9 @@ class Zone:
         self._negative_ttl = negative_ttl_s
         self._server_addresses = server_addresses
         self._variant: Hashable = None
-        """A part of each cache key.
+        """A value in the cache keys that tells copies of a zone apart.
 
-        Copies of a zone share the caches, so a copy whose records differ must have another variant.
+        Copies share the caches, so a copy that makes different records must set a different value.
         """
         self._chosen: RevisionCache[Sequence[Instance]] = RevisionCache(CACHED_INSTANCES_MAX)
         self._groups: RevisionCache[InstanceGroups] = RevisionCache(CACHED_INSTANCES_MAX)
@@ -149,8 +150,8 @@ class Zone:
     def seen_through(self, catalog: CheckedServices) -> Self:
         """Returns a copy of the zone that shows only the services that the user of `catalog` may see.
 
-        The copy shares this zone's caches. That reveals nothing, because a query reads the caches only if its catalog
-        returns a revision for the service.
+        The copy shares this zone's caches. They can't reveal a hidden service: `catalog` reports that such a service
+        doesn't exist, and the query then ends before it reads a cache.
         """
         zone = copy.copy(self)
         zone._catalog = catalog
@@ -262,7 +263,7 @@ class Zone:
     # --- services -----------------------------------------------------------------------------------
 
     def _for_client(self, query: Query, named: ParsedName) -> ParsedName:
-        """Returns `named` with the client's `Audience`, which decides whether it gets proxies or instances."""
+        """Sets the `audience` of a parsed name, which decides whether the client gets proxies or instances."""
         proxies = self._catalog.settings(named.service).proxies
         if not (proxies and named.audience.proxies):
             return named
@@ -288,7 +289,8 @@ class Zone:
     ) -> Answer:
         """Returns the answer that lists the usable instances among `every`.
 
-        Records are cached by `key` and `revision`, so calls that agree in both must pass the same instances and TTL.
+        Records are cached by `key` and `revision`, so calls with the same `key` and `revision` must pass the same
+        instances and TTL.
         """
         self.note_lookup(named.service, query.client)
         wrong_type = named.kind in _ONLY_SRV and query.type != SRV
@@ -311,7 +313,8 @@ class Zone:
     def _hosts(self, chosen: Sequence[Instance]) -> Answer:
         """Returns the answer for a service whose instances only have host names.
 
-        A CNAME record is not possible, as it must not have other records, such as SRV, beside it (RFC 1034, 3.6.2).
+        The answer lists host names for the caller to resolve. It can't be a CNAME record, because the service's name
+        also has SRV records, and a name with a CNAME must have no others (RFC 1034, 3.6.2).
         """
         some = random.sample(chosen, min(len(chosen), HOSTS_MAX))
         hosts = (i.address for i in some if write_host(i.address))

@@ -14,7 +14,7 @@ from coordinator.node.interface import Node
 from coordinator.plugins.interface import Host
 
 DNS_USER = "dns"
-"""The user whose rights decide which services DNS shows while authentication is on, because DNS has no login."""
+"""DNS has no login. While authentication is on, all queries have the permissions of this user."""
 
 
 class Zones:

@@ -118,7 +118,7 @@ class AuthService:
     def _changing(
         self, change: Callable[[Any], AccountChange]
     ) -> Callable[[Call, Any], Awaitable[Any]]:
-        """Returns a gRPC handler that proposes the account change which `change` makes from the request."""
+        """Returns a gRPC handler that converts a request with the function `change`, and proposes the result."""
 
         async def run(call: Call, request: Any) -> Any:
             return await self._change(call, request, change(request))

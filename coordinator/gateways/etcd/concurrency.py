@@ -1,7 +1,7 @@
 """The queue behind etcd's locks and elections: each caller has a key, and the oldest key is at the head.
 
-This module corresponds to the package `concurrency` of etcd's client, which an etcd server uses for these services,
-too.
+This module corresponds to the package `concurrency` of etcd's client. An etcd server implements its locks and elections
+with that package.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import with_prefix
 
 TTL_S = 60
-"""The TTL of the lease that is granted to a caller that passes no lease. The server does not renew that lease."""
+"""If a caller passes no lease, the server grants one with this TTL. The server does not renew that lease."""
 
 CLEANUP_S = 5.0
 """How long to try to delete the key of a caller that has disconnected. If that fails, the key ends with its lease."""
@@ -104,7 +104,7 @@ async def enqueue(
     found = outcome.result.responses[-1]
     assert isinstance(found, RangeResult)
     if found.kvs[0].session != session_id(lease) and not await _exists(node, lease, deadline):
-        # The key has outlived its lease, as after a restore.
+        # The key exists, but its lease doesn't. This can happen after a restore from a backup.
         raise errors.lease_not_found()
     return found.kvs[0], lease, outcome.revision
 

@@ -60,9 +60,12 @@ def selector(key: bytes, range_end: bytes) -> Selector:
 
 
 def sole_key(request: pb.RangeRequest) -> bytes | None:
-    """Returns the key if a request has only a short key and perhaps `serializable`, as most do. Else returns None."""
+    """Returns the key of a plain read, the most common kind of range request, or None for any other request.
+
+    A plain read has a key shorter than `SHORT_BYTES`, and sets no other field except perhaps `serializable`.
+    """
     key: bytes = request.key
-    # Detect other fields by the encoded size: they would take bytes beyond the key and the flag `serializable`.
+    # Subtract the key and `serializable` from the encoded size. If any bytes remain, another field is set.
     length = len(key)
     rest = request.ByteSize() - length - FIELD_BYTES - FLAG_BYTES * request.serializable
     return key if length < SHORT_BYTES and not rest else None
@@ -201,7 +204,7 @@ def compare(request: pb.Compare) -> Compare | None:
             return None
         return Compare(range_, Operator.LESS, Target.VERSION, 0)  # This is false for every key.
     target, field = _TARGETS[request.target]
-    # If the request has set the field of another target, that value is ignored and the operand is the default.
+    # Each target has its own field for the operand. If the request sets the wrong field, the operand is 0 or empty.
     operand = getattr(request, field)
     if target is Target.SESSION and operator in (Operator.EQUAL, Operator.NOT_EQUAL):
         operand = session_id(operand)
@@ -209,10 +212,11 @@ def compare(request: pb.Compare) -> Compare | None:
 
 
 def check_duplicate_keys(request: pb.TxnRequest) -> None:
-    """Raises EtcdError if a transaction may change a key twice. As in etcd, this depends on the request alone.
+    """Raises EtcdError if a transaction may change a key twice. Like etcd, it ignores the stored keys.
 
-    A branch must not put a key twice, or put a key that it deletes. Nested transactions count, but only one branch of a
-    nested transaction runs, so both may put the same key. Deletes may overlap.
+    A branch must not put a key twice, or put a key that it deletes. This includes the operations of nested
+    transactions. The two branches of a nested transaction may put the same key, because only one of them runs. Deletes
+    may overlap.
     """
     for branch in (request.success, request.failure):
         _changes(branch)

@@ -130,7 +130,10 @@ class _CompactedKeys:
     """
 
     def __init__(self, replacing: Iterable[Batch]) -> None:
-        """Keys that change in `replacing` are left out, because etcd's compaction keeps only the newest version."""
+        """`replacing` has the changes made at etcd's compacted revision (see `compacted_revision`).
+
+        The older versions of the changed keys are left out, because etcd's compaction would have removed them.
+        """
         self._replacing = replacing
         self._replaced: set[bytes] | None = None
         self._pages: list[list[KeyValue]] = []
@@ -202,7 +205,7 @@ def _alarm(alarm: RaisedAlarm) -> bytes:
 
 
 def _user(user: User) -> tuple[bytes, bytes]:
-    """Returns an `authpb.User`, whose password must be set again."""
+    """Returns an `authpb.User`, without the password's hash, which etcd could not read."""
     name = user.name.encode()
     roles = b"".join(field(3, role.encode()) for role in user.roles)
     options = auth_pb2.UserAddOptions(no_password=not user.password_hash)

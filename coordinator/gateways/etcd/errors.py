@@ -191,7 +191,8 @@ _REASONS = {
 
 def translate(error: RequestError) -> RequestError:
     """Returns etcd's error for an error of the node."""
-    # Errors of locks and elections already have etcd's texts, with another status, so they are kept too.
+    # Keep errors that are already translated. For locks and elections, they are not of the class EtcdError, so
+    # recognise them by the prefix of their text.
     if isinstance(error, EtcdError) or error.message.startswith(_PREFIX):
         return error
     make = _REASONS.get(error.reason)

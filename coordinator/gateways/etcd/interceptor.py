@@ -32,7 +32,8 @@ def _requires_leader(call: Call) -> bool:
 def waits_while_stale(call: Call) -> bool:
     """Returns whether a stream or a waiting call continues while there is no leader.
 
-    In etcd such calls continue, which is why many clients don't retry them after a failure.
+    As in etcd, it continues unless the client requires a leader. Many clients rely on this, and would not retry a call
+    that failed.
     """
     return not _requires_leader(call)
 
@@ -41,7 +42,8 @@ def translate_refusal(error: RequestError, call: Call) -> RequestError:
     """Returns etcd's error for a call that the gateway's `Host` refuses or ends."""
     if not isinstance(error, NotCurrent):
         return errors.translate(error)
-    # Clients report "no leader" to the application. After "request timed out", they continue on another endpoint.
+    # Prefer the error "request timed out", because clients then try another endpoint. They pass "no leader" on to the
+    # application, so return that error only if the call requires a leader.
     lost = error.reason == "NO_LEADER" and _requires_leader(call)
     return errors.no_leader() if lost else errors.timed_out()
 

@@ -43,8 +43,8 @@ def invalid(message: str) -> RequestError:
 def read_message(text: bytes, kind: type[Any] | NestedRequestType, operations_max: int = 0) -> Any:
     """Parses a message from JSON; ignores unknown fields. Raises RequestError.
 
-    An empty text or `null` gives a message without fields. If the message is a transaction, `operations_max` is the
-    number of operations that the limit on JSON values must leave room for.
+    An empty text or `null` gives a message without fields. The number of JSON values is limited. For a transaction,
+    that limit is raised to leave room for `operations_max` operations.
     """
     values_max = VALUES_MAX + VALUES_PER_OPERATION * operations_max
     if has_more_values(text, values_max):
@@ -64,7 +64,7 @@ def read_message(text: bytes, kind: type[Any] | NestedRequestType, operations_ma
 
 
 def _check_bytes(fields: dict[str, Any], kind: Descriptor) -> None:
-    """Raises RequestError for bytes that are not valid base64, as protobuf's parser would skip invalid characters."""
+    """Raises RequestError if a `bytes` field is not valid base64. Protobuf's parser would skip bad characters."""
     for field in kind.fields:
         for name in {field.name, field.json_name} & fields.keys():
             value = fields[name]

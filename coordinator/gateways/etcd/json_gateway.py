@@ -120,7 +120,7 @@ class JsonGateway:
         encrypted_only: bool = False,
         waiting: Callable[[], str] = str,
     ) -> None:
-        """`require_user` is `Host.require_user`, and `waiting` returns `Host.waiting`.
+        """`require_user` refuses callers that must log in first. `waiting` returns why the node is not ready yet.
 
         If `encrypted_only` is set, calls without TLS are refused, as they would bypass the check of client
         certificates.
@@ -132,7 +132,7 @@ class JsonGateway:
         self._encrypted_only = encrypted_only
 
     def register(self, site: Site) -> None:
-        """Registers all routes. The services identify the user of each call."""
+        """Registers all routes. They need no HTTP login, because the gRPC services authenticate each call."""
         for service in self._services:
             paths = PATHS[service.name]
             for method in service.methods:
@@ -151,7 +151,7 @@ class JsonGateway:
         site.open_route("GET", "/health", self._health)
 
     def _unary(self, method: Unary) -> Route:
-        # The limit applies three times: to the comparisons, and to the operations of each of the two branches.
+        # `txn_ops_max` applies three times: to the comparisons, and to the operations of each of the two branches.
         operations_max = 3 * self._node.limits.txn_ops_max if method.name == "Txn" else 0
 
         async def answer(request: web.Request) -> web.StreamResponse:
@@ -270,7 +270,7 @@ def _with_tls_only(answer: Route) -> Route:
 
 
 def _without_web_pages(answer: Route) -> Route:
-    """Returns a route that refuses requests of web pages, even if the page is loaded under the host name of this node.
+    """Returns a route that refuses requests from web pages, including pages with this node's own origin.
 
     Any web page can post to ports of the user's machine, including those on loopback. Browsers then send the header
     Origin; other programs don't.

@@ -193,7 +193,7 @@ class KVService:
         return response
 
     async def compact(self, call: Call, request: pb.CompactionRequest) -> pb.CompactionResponse:
-        """Compacts history before a revision. Ignores `physical`, as memory is freed gradually."""
+        """Compacts history before a revision. Memory is freed gradually, even if the request sets `physical`."""
         node = self._node
         await self._read(call, local=False)
         if any(alarm.kind is AlarmKind.RAISED_CORRUPT for alarm in node.alarms()):

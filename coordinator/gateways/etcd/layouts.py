@@ -1,7 +1,7 @@
 """Parses the service instances that etcd-based registries store. See docs/clients/etcd-registries.md.
 
-Each function in `LAYOUTS` parses one registry's format. It takes the service and the instance id from the key, and the
-key's value. If these don't describe an instance, it raises ValueError with the reason.
+Each function in `LAYOUTS` parses one registry's format. Its arguments are the service name and the instance id, which
+both come from a key, and that key's value. If these don't describe an instance, it raises ValueError with the reason.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class _Micro(msgspec.Struct):
 
 
 def _address(service: str, id: str, value: bytes) -> Registration:
-    # Use the address as the id. go-zero's keys end with the lease id, so a state that an operator has set under that id
-    # would be lost when the instance registers again with a new lease.
+    # Use the address as the id, because it is stable. go-zero's keys end with the lease id, which changes when the
+    # instance registers again. Under such an id, the instance would lose a state that an operator has set for it.
     found = _split(value.decode())
     host = f"[{found.host}]" if ":" in found.host else found.host
     return _instance(service, f"{host}:{found.port}", [found], {})

@@ -85,8 +85,8 @@ class LeaseService:
         node, clock = self._node, asyncio.get_running_loop().time
         answered_at = math.inf
         while (request := await stream.receive()) is not None:
-            # Make the header before the renewal: the reply must not have a revision at which the session has already
-            # ended.
+            # Read the header's revision before the renewal. The session may end right after the renewal, and the reply
+            # must not claim that it was alive at a later revision.
             header = render.header(node)
             session = session_id(request.ID)
             periodic = clock() - answered_at >= PERIODIC_S
@@ -145,8 +145,8 @@ async def open_session(node: Node, lease: int, ttl_s: int, deadline: float) -> t
 
     `lease` is the id to use. If it is 0, a random id is chosen.
     """
-    # Check the alarm here. The node itself accepts small sessions during this alarm, because clients of its own API
-    # need one to delete keys.
+    # Refuse leases during a NOSPACE alarm. The node would not do so: it still accepts small sessions, because clients
+    # of the native API need a session to delete keys.
     if "NOSPACE" in map(alarm_name, etcd_alarms(node)):
         raise errors.no_space()
     if node.state.session_count >= node.limits.sessions_max:

@@ -38,7 +38,8 @@ _ALARMS = {
 }
 """Maps the node's kinds of alarms to etcd's.
 
-The other kinds are left out, because a member that reports them is healthy, and any alarm fails etcd's health check.
+The other kinds don't mean that a member is unhealthy. They are left out, because any alarm would make etcd's health
+check fail.
 """
 _RAISED = {pb.NOSPACE: AlarmKind.RAISED_NO_SPACE, pb.CORRUPT: AlarmKind.RAISED_CORRUPT}
 """The alarms that clients can raise."""
@@ -124,7 +125,7 @@ class MaintenanceService:
         return raise_it or exists
 
     def _alarm(self, alarm: Alarm) -> tuple[int, pb.AlarmType]:
-        # A cluster-wide alarm that no client has raised is reported under this member's id.
+        # An automatic alarm about the whole cluster has no member id, so report it under this member's id.
         raised = alarm.kind in _RAISED.values()
         member = alarm.member if raised else alarm.member or self._node.member.id
         return member, _ALARMS[alarm.kind]
@@ -237,8 +238,8 @@ async def hash_keys(node: Node, revision: int) -> tuple[int, int]:
         revision = state.revision
     if revision > state.revision:
         raise errors.future_revision()
-    # Starts from the hash of the present keys, and subtracts all later changes, including changes that are applied
-    # while this loop pauses.
+    # The hash of all keys is the sum of their hashes. So take the current hash, and subtract the effect of each change
+    # after `revision`. The loop also covers changes that are applied while it pauses.
     changed, at, slicer = 0, revision, TimeSlicer(node.user)
     while at < state.revision:
         batches = state.batches(at + 1, BATCHES)

@@ -28,13 +28,14 @@ PAGE_KEYS = 1_000
 RUN_KEYS = 10_000
 """The maximum number of keys that are sorted without yielding to other tasks."""
 ATTEMPTS = 3
-"""How often a read of the newest revision is tried, if that revision is compacted during the read."""
+"""The maximum number of attempts to read at the newest revision. An attempt fails if its revision gets compacted."""
 
 
 def oldest_revision(node: Node) -> int:
     """Returns the oldest revision that clients of etcd's API may read.
 
-    The state machine can also read the revision before that, its own `compacted_revision`, but etcd would refuse to.
+    The state machine can go one revision further back, to its `compacted_revision`. etcd would report that revision as
+    compacted.
     """
     state = node.state
     return min(state.compacted_revision + 1, state.revision)
@@ -67,7 +68,7 @@ async def read(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResu
 
 
 def check_streamed(query: Range) -> None:
-    """Raises RequestError for a range that `stream` does not support, since it would have to read all keys first."""
+    """Raises RequestError if a range is sorted or filtered. `stream` would have to read all keys first for that."""
     if sorts(query):
         raise errors.not_streamed("custom sort orders")
     if selects(query):

@@ -31,7 +31,10 @@ REPORTED_MAX = 10
 REASON_LENGTH_MAX = 400
 
 _RESERVED = ((b"", ROOT), (b"", b"/system/"))
-"""The prefixes that no entry may overlap. Each is paired with an empty key, because it belongs to no entry."""
+"""The reserved prefixes, which a registry's prefix must not overlap.
+
+Each pair is (entry key, prefix), as for configured registries, but the entry key is empty.
+"""
 
 
 class _Entry(msgspec.Struct, forbid_unknown_fields=True):
@@ -40,7 +43,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Registries:
-    """The leader's task that runs a `Mirror` for the registries that are currently configured."""
+    """Copies the instances of the configured registries into the catalog, using a `Mirror`. Runs on the leader."""
 
     def __init__(self, host: Host) -> None:
         system = host.acting_as(SYSTEM)
@@ -71,7 +74,7 @@ class Registries:
         return [SkippedKey(spell_key(key), why[:REASON_LENGTH_MAX], total) for key, why in found]
 
     def _entries(self) -> list[tuple[int, bytes, bytes]]:
-        """Returns the revision, key and value of the entries, in the order in which they were last written."""
+        """Returns the revision, key and value of each registry's entry, with the most recently written entry last."""
         found = self._node.state.range(
             Range(with_prefix(REGISTRIES), 0, ENTRIES_MAX + 1), counted=False
         )

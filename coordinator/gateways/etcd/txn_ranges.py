@@ -1,7 +1,7 @@
 """Completes the range results of a transaction that the state machine has truncated.
 
 The state machine runs a transaction without a pause, so it truncates ranges after a few MiB. Clients of etcd don't
-expect that. So a truncated range is read again in pages, at the revision that this range saw.
+expect that. So a truncated range is read again in pages, at the revision at which the transaction read it.
 """
 
 from __future__ import annotations

@@ -166,8 +166,8 @@ class _StreamHandler:
         """Refuses a watch for lack of permission, once this member is up to date.
 
         A member that lags may have missed the grant of the permission, so it waits until it has caught up, and checks
-        again. Failing at once is not an option: clients never retry a refused watch, and ending the stream early would
-        harm its other watches.
+        again. It must not refuse by mistake, because clients never retry a refused watch. Nor should it end the whole
+        stream, which may carry other watches.
         """
         node = self._node
         if not node.freshness.may_have_missed_changes():
@@ -256,8 +256,8 @@ class _StreamHandler:
 
         Many streams have only this watch, so streams that get the same events can share the encoded message.
         """
-        # Watches that get the same last batch also get the same batches before it, so the cache key only needs the
-        # number of batches.
+        # Cache the message on the last batch. Watches that share this batch also share the batches before it, so the
+        # number of batches identifies the message's events.
         last = delivery[-1]
         identity = ("etcd", prev_kv, self._node.term, len(delivery))
         made = last.rendered.get(identity)
@@ -282,7 +282,10 @@ class _StreamHandler:
         await self._stream.send(PartlyEncoded(head, events))
 
     async def _send_progress(self) -> None:
-        """Sends the progress of the stream, if it was requested and no watch lags. The caller holds `_writing`."""
+        """Answers a pending progress request with the current revision, once no watch lags.
+
+        The caller must hold `_writing`.
+        """
         if self._progress_requested and all(map(self._current, self._watches.watchers.values())):
             self._progress_requested = False
             await self._send(INVALID_ID)
@@ -301,10 +304,11 @@ class _StreamHandler:
                         await self._send(watch_id)
 
     def _current(self, watcher: Watcher) -> bool:
-        """Returns whether a watch got all events up to the revision of the store, and does not start after it.
+        """Returns whether a watch may be told that it is up to date with this member's revision.
 
-        The client may have got its start revision from a member that is ahead of this member. A progress notification
-        below the start revision would look to the client like a step back.
+        The watch must have no unsent events, and must not start in the future. A future start is possible if the client
+        got that revision from a member that is ahead. To that client, this member's revision would look like a step
+        back.
         """
         return watcher.idle and watcher.next_revision <= self._node.state.revision + 1
 

@@ -18,7 +18,7 @@ from coordinator.state.view import filters, size_of
 from coordinator_common.printing import spell_key
 
 RANGES_MAX = 256
-"""When this number of ranges is reached, the half of them with the fewest keys is forgotten."""
+"""The maximum number of remembered ranges. When it is reached, only the half with the most keys is kept."""
 BOUNDS_SIZE_BYTES_MAX = 1024
 SAMPLED_KEYS = 4_096
 """The total number of keys that are sampled to estimate the sizes of all ranges."""
@@ -68,8 +68,8 @@ class WholeRanges:
         """Returns the ranges that are closest to their limits, or have exceeded them."""
         if found := _fullest(self._measured(self._ranges)):
             return found
-        # No known range is near its limit, so assume that some client reads all keys. Its read may have gone to another
-        # member, or come before this member started.
+        # No recorded range is near its limit. But a client may have read a larger range on another member, or before
+        # this member started. So also check the worst case: a read of all keys.
         everything = _fullest(self._measured({(ALL, "read")})) if self._has_clients() else []
         return [replace(each, assumed=True) for each in everything]
 

@@ -1,4 +1,4 @@
-"""The fields of an instance that only Eureka has. They are stored in the field `own` of its definition."""
+"""The fields of an instance that only Eureka has. The catalog stores them as JSON in `Instance.own`."""
 
 from __future__ import annotations
 
@@ -81,7 +81,9 @@ VIRTUAL_ADDRESSES: tuple[OptionalField, ...] = ("vipAddress", "secureVipAddress"
 
 
 def missing_for(rights: Rights, service: str, address: str) -> Need | None:
-    """Returns the permission that a user lacks to give an instance of `service` a virtual address, or None.
+    """Checks whether a user may give an instance of `service` the virtual address `address`.
+
+    The user must be allowed to register a service with that name. Returns the missing permission, or None.
 
     Clients ignore the case of virtual addresses, so both the upper-case and the lower-case name are checked.
     """
@@ -90,7 +92,7 @@ def missing_for(rights: Rights, service: str, address: str) -> Need | None:
 
 
 def permitted(state: State, instance: Instance, details: Details) -> Details:
-    """Returns the details of an instance without the virtual addresses that its author has no right to register."""
+    """Returns an instance's details, with only the virtual addresses that the user who registered it may use."""
     if not state.accounts.enabled:
         return details
     rights, texts = authority_of(state, instance), dict(details.texts)

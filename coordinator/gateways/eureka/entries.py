@@ -37,7 +37,7 @@ class ListedInstance(msgspec.Struct, gc=False):
     def of(cls, state: State, instance: Instance, *, last_resort: bool = False) -> ListedInstance:
         """`last_resort` means that the service has no healthy instance.
 
-        Clients should then use the instances that the guard (self-preservation) keeps listed.
+        Spare instances (see `Instance.spare`) that had reported UP are then listed as UP, so that clients try them.
         """
         own = own_details(instance)
         details = permitted(state, instance, own or derived_details(instance))

@@ -67,8 +67,8 @@ class EurekaApi:
         node.require_user()
         deadline = node.timing.deadline()
         if request.method in ("GET", "HEAD"):
-            # Wait only for this member's own revision, so that a client sees what it wrote through this member. Like a
-            # Eureka server, the member answers without asking the others.
+            # Wait until the catalog has processed all writes that this member has applied. A client then sees what it
+            # wrote through this member. Like a Eureka server, the member answers without asking the others.
             await caller.catalog.reach(node.state.revision, deadline)
             forwarded = hdrs.X_FORWARDED_FOR in request.headers
             audience = Audience.of(caller.peer, proxies, forwarded=forwarded)

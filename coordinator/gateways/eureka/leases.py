@@ -62,7 +62,10 @@ from coordinator_common.check_definitions import InvalidCheck, parse_check
 PROBE = "eureka"
 """The name of the health check that probes an instance's `healthCheckUrl`."""
 PROBE_STATUS = "200-499"
-"""The HTTP statuses that pass a probe. 4xx passes because clients announce a URL even if they don't serve it."""
+"""The HTTP statuses that pass a probe.
+
+They include 4xx, because a healthy instance may announce a `healthCheckUrl` that it doesn't serve.
+"""
 
 Checks = Mapping[str, Mapping[str, Any]]
 
@@ -105,7 +108,7 @@ class _Stored:
         def make(found: writes.Found) -> Txn:
             present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
             puts = tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present)
-            # Discard the result of the probe if the instance has a new lease or a new address.
+            # Discard the last result of the health check if the instance has a new lease or a new address.
             defined = [put for put in puts if put.key == self.keys[0]]
             previous = (
                 found[0]
@@ -147,7 +150,8 @@ async def register(
             lost = found[0] is None or (before is not None and before.state.guarded)
             before = None if lost else before
             merged = _merged(node, before, report)
-            # Unlike an override, a drain applies only to one run of a program, so drop it if a new run registers.
+            # While the lease lasts, a status override survives a restart of the program, but the state `draining` does
+            # not. So if a restarted program replaces a draining instance, treat it as a new instance.
             drained = found[0] if before and standing_of(before.state).drain is not None else None
             if drained and is_successor(drained.value, _puts(node, merged, checks)[0].value):
                 before, merged = None, _merged(node, None, report)
@@ -170,7 +174,10 @@ async def register(
 def _overridden(
     node: Node, stored: _Stored, definition: bytes, report: Report
 ) -> InstanceState | None:
-    """Returns the state for a program that registers again after its lease ended, or None if it keeps no override."""
+    """Restores the status override of a program that registers again after its lease has ended.
+
+    Returns the state to store, or None if there was no override or it no longer applies.
+    """
     run = presumed_run(node, stored.keys, definition)
     if run is None or run.state is None or not (before := standing_of(run.state)).override:
         return None
@@ -204,8 +211,8 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
 
 
 def _ttl_ms(node: Node, details: Details) -> int:
-    # A lease lasts for at least two renewal intervals. Eureka evicts late, so some instances get by there with a
-    # duration that is too short for their interval.
+    # A lease lasts for at least two renewal intervals. Some instances ask for a shorter lease. That works with a real
+    # Eureka server only because it evicts expired instances late.
     ttl_ms = 1000 * max(details.duration_s or DURATION_S, 2 * details.renewal_s)
     return min(max(ttl_ms, node.limits.session_ttl_ms_min), node.limits.session_ttl_ms_max)
 
@@ -310,7 +317,8 @@ async def remove_override(node: Node, app: str, id: str, status: str, deadline: 
     """
 
     def change(instance: Instance, before: Standing) -> Standing:
-        # Only Eureka's clients register again when their status is unknown, so other instances become UP.
+        # The status UNKNOWN makes a Eureka client register again with its real status. Clients of other APIs would not
+        # do that, so their instances become UP.
         default = UP if own_details(instance) is None else UNKNOWN
         return Standing(status or default) if before.override else before
 
@@ -352,8 +360,8 @@ async def add_metadata(
                 "the instance was registered through another interface; change its metadata there"
             )
             raise RequestError(Status.ABORTED, "OTHER_INTERFACE", message)
-        # Drop the virtual addresses that the previous author had no right to. The caller becomes the author, and the
-        # caller's rights might otherwise make them valid.
+        # Virtual addresses are checked against the rights of the user who last wrote the instance, which will now be
+        # the caller. Drop the addresses that were forbidden so far, so that this write can't activate them.
         metadata, details = {**instance.metadata, **pairs}, permitted(node.state, instance, details)
         report = Report(app, instance.full_id, Standing(UP), metadata, details)
         definition, _ = _puts(node, report, instance.check_definitions)

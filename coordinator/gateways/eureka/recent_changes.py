@@ -18,7 +18,7 @@ from coordinator.work.steps import TimeSlicer
 
 CHANGES_MAX = 20_000
 WHOLE_SERVICE = ""
-"""Used in place of an instance id if the settings of the service have changed, which may include its proxies."""
+"""Used in place of an instance id to record a change of a service's settings, such as its list of proxies."""
 
 
 class RecentChange(NamedTuple):
@@ -29,7 +29,7 @@ class RecentChange(NamedTuple):
     created: bool
     """Whether the change has created the instance, which may have existed and been deleted before."""
     definition: KeyValue | None
-    """The last definition that was replaced or deleted. The delta describes a deleted instance with it."""
+    """The last definition that was replaced or deleted. It is needed to list a deleted instance in the delta."""
     state: KeyValue | None
 
 
@@ -88,8 +88,9 @@ class RecentChanges:
 
     def _skip_old(self, revision: int, since_ms: int, now_ms: int) -> None:
         first = max(self._read, self._node.state.compacted_revision) + 1
-        # Revisions get timestamps only once all members support them. So if the newest revision has a timestamp, the
-        # revisions without one count as old. Otherwise, they count as new.
+        # Revisions have no timestamps until all members have been upgraded to support them. If the newest revision has
+        # a timestamp, treat the revisions from before that upgrade as old. Otherwise, no age is known, so treat all
+        # revisions as recent.
         default_ms = 0 if self._time_of(revision, 0) else now_ms
         unread = range(first, revision + 1)
         old = bisect_left(unread, since_ms, key=lambda each: self._time_of(each, default_ms))

@@ -37,7 +37,10 @@ from coordinator.work.lock import TurnLock
 from coordinator.work.steps import TimeSlicer
 
 DELTA_MS = 180_000
-"""How long a change stays in the delta, as in Eureka."""
+"""How long a change stays in the delta, which is the list of recent changes that clients poll.
+
+Eureka uses the same time.
+"""
 DELTA_STEP_MS = 10_000
 """The start of the delta is rounded down to a multiple of this time, so all members drop old changes together."""
 CACHE_SIZE_BYTES_MAX = 64 * 1024 * 1024
@@ -91,13 +94,13 @@ class Registry:
         """The instances of all services."""
         self._proxied: dict[str, _Proxied] = {}
         self._proxy_at: dict[bytes, list[Instance]] = {}
-        """Maps each IP address that has proxies to one of them, to recognise clients that are proxies."""
+        """Maps each IP address at which proxies run to one of those proxies, to recognise their requests."""
         self._names: tuple[str, ...] = ()
         """The keys of `_services`, in ascending order."""
         self._revision = -1
         """The catalog revision that `_services` reflects, or -1 until an update is complete."""
         self._accounts_revision = 0
-        """The `accounts_revision` that all of `_services` have once an update is complete."""
+        """The revision of the accounts against which `_update` checks the virtual addresses of all services."""
         self._replies: dict[Hashable, Body] = {}
         self._size_bytes = 0
         self._lock = TurnLock()
@@ -107,7 +110,8 @@ class Registry:
         self._slicer = TimeSlicer(SYSTEM)
         """Yields to the event loop during long work on the registry.
 
-        That work is charged to the system instead of a user, because other users wait for the same lock and replies.
+        The time counts against the system's share instead of the requesting user's, because other users also wait for
+        this work.
         """
 
     async def reply(
@@ -273,7 +277,7 @@ class Registry:
     async def _delta(
         self, services: dict[str, _Service], shows: Callable[[str], bool], actions: dict[int, str]
     ) -> Listed:
-        """Returns the instances that have changed, and fills `actions`; see `_body`."""
+        """Returns the instances that have changed, and records the kind of each change in `actions`."""
         now_ms = self._node.clock.now_ms()
         since_ms = _delta_start_ms(now_ms)
         await self._recent.advance(self._revision, since_ms, now_ms)

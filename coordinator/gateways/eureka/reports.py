@@ -38,7 +38,8 @@ class Report(NamedTuple):
     dated: bool = False
     """Whether the client has sent `details.dirty_ms`.
 
-    If not, that field holds the node's time, which is not used to order registrations because it can go back.
+    If not, that field holds the node's time. The node's clock can go back, so that value is not used to decide which of
+    two registrations is newer.
     """
 
 

@@ -1,7 +1,8 @@
 """Eureka's statuses and status overrides, and how they are stored in the state key of an instance.
 
-The override is stored in the state's note. So setting the state through another API also replaces the override, and a
-state that an operator sets through another API acts as an override.
+An override is a status that an operator imposes on an instance. It is stored in the note of the instance's state, so
+setting the state through another API replaces it. If an operator takes the instance out of service through another API,
+Eureka's clients see that as an override.
 """
 
 from __future__ import annotations
@@ -34,7 +35,10 @@ _NOTES = {status: f"overridden to {status} through Eureka's API" for status in S
 _OVERRIDES = {note: status for status, note in _NOTES.items()}
 _NO_OVERRIDE = "out of service in Eureka's API"
 _DRAINED = "drained: "
-"""A state's note has this prefix while the client reports a failure, so that an operator's drain is remembered."""
+"""The prefix of a state's note which records that an operator has set the instance to `draining`.
+
+It is needed while the client reports a status such as DOWN, which replaces the state `draining`.
+"""
 
 
 class Standing(NamedTuple):
@@ -44,7 +48,10 @@ class Standing(NamedTuple):
     override: str = ""
     """The overriding status, or an empty string if there is no override."""
     drain: str | None = None
-    """The note of an operator's drain, or None if there is no drain. A drain acts as the override OUT_OF_SERVICE."""
+    """The operator's note if the instance was set to `draining`, and None otherwise.
+
+    Draining acts like an override with the status OUT_OF_SERVICE.
+    """
 
     @property
     def state(self) -> InstanceState:

@@ -61,12 +61,13 @@ class NodeCollector(Collector):
             ),
             (
                 "stale",
-                "Whether this member's data may be outdated, so that it sends its clients to other members.",
+                "Whether this member's data may be outdated. A stale member sends its clients to other members.",
                 node.freshness.is_stale(),
             ),
             (
                 "clock_offset_seconds",
-                "How far this machine's clock is ahead of the cluster's time, the median of the voters' clocks.",
+                "How far this machine's clock is ahead of the cluster's time. The cluster's time is the median of "
+                "the voters' clocks.",
                 node.clock.offset_s,
             ),
             (
@@ -151,8 +152,9 @@ class NodeCollector(Collector):
         found = self._measures.postponements()
         sessions = GaugeMetricFamily(
             PREFIX + "sessions_postponed",
-            "Sessions whose expiry this member postpones as leader, by `cause`: `overload`, `reconnects`, "
-            "`silent_member`, `leader_change` or `outage`. `coordctl doctor` names the overloaded or silent member.",
+            "Sessions that the leader keeps past their expiry because of a problem in the cluster. Only the leader "
+            "counts them. The label `cause` is `overload`, `reconnects`, `silent_member`, `leader_change` or "
+            "`outage`. `coordctl doctor` names the overloaded or silent member.",
             labels=["cause"],
         )
         for cause in POSTPONEMENT_CAUSES:
@@ -162,8 +164,8 @@ class NodeCollector(Collector):
         yield sessions
         yield GaugeMetricFamily(
             PREFIX + "session_postponement_seconds",
-            "Longest time for which this member, as leader, is currently keeping a session beyond its TTL or "
-            "disconnect grace period.",
+            "How long the most overdue session has been kept beyond its TTL or disconnect grace period. Only the "
+            "leader postpones the expiry of sessions, so other members report 0.",
             value=max((each.delay_s for each in found), default=0.0),
         )
 

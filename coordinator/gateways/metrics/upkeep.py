@@ -25,13 +25,14 @@ class UpkeepCollector(Collector):
     def _certificates(self) -> Iterator[Metric]:
         expiry = GaugeMetricFamily(
             "coordinator_certificate_expiry_timestamp_seconds",
-            "Earliest expiry time in the certificate chains that are in use, by the `setting` that names their file.",
+            "Earliest expiry time in the certificate chains that are in use. The label `setting` names the setting "
+            "for the certificate file.",
             labels=["setting"],
         )
         due = GaugeMetricFamily(
             "coordinator_certificate_renewal_due",
-            "Whether a certificate expires so soon that the node warns about it, by the `setting` that names its "
-            "file.",
+            "Whether a certificate expires so soon that the node warns about it. The label `setting` names the "
+            "setting for the certificate file.",
             labels=["setting"],
         )
         failing = GaugeMetricFamily(

@@ -43,7 +43,10 @@ _HELLO_NEEDS_LOGIN = (
 )
 _BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
-"""Words that reveal an HTTP request. A web page could make a browser send one, with Redis commands in its body."""
+"""Words that reveal an HTTP request, on which the connection is closed.
+
+Otherwise, a web page could run Redis commands by making a browser post them to this port.
+"""
 
 log = structlog.get_logger()
 
@@ -65,7 +68,7 @@ class Command:
     subscribed: bool = False
     """Whether clients of protocol 2 may use the command while they are subscribed."""
     alone: bool = False
-    """Whether the command is never queued in a transaction, but is run or refused at once."""
+    """Whether the command is run or refused at once even after MULTI, instead of being queued until EXEC."""
     root: bool = False
     """Whether the command needs the role root."""
 
@@ -145,8 +148,9 @@ class Commands:
         client.queued_bytes += sum(map(len, request)) + STRING_OVERHEAD_BYTES * len(request)
         if client.queued_bytes > (most := client.node.limits.published_size_bytes_max):
             excess = over_limit(client.queued_bytes, most)
-            # Send only one error, which is enough to fail the transaction. An error for each further request could fill
-            # the connection of a client that only reads after it has sent everything.
+            # Send only one error, which is enough to fail the transaction. Some clients read no replies until they have
+            # sent all requests. An error for each further request could fill the connection's buffers, and block such a
+            # client.
             if not client.spoiled:
                 self._refuse(client, f"ERR the transaction has {excess} (published_size_bytes_max)")
                 return
@@ -241,7 +245,8 @@ class Commands:
         """Counts the patterns to which somebody has subscribed."""
 
         async def count() -> bytes:
-            # Only the patterns are needed, so ask with an empty pattern, which matches no channel.
+            # Each report lists the subscribed patterns and the matching channels. The channels are not needed, so
+            # filter them out with an empty pattern.
             reports = await client.node.channels(ChannelQuestion(pattern=b""), REPORT_TIMEOUT_S)
             return replies.number(
                 len({text for report in reports.values() for text, _ in report.patterns})

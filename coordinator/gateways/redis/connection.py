@@ -42,7 +42,7 @@ The limit is high because client libraries send a whole pipeline before they rea
 HANG_UP_S = 0.2
 """If a client closes within this time of sending a request, the request is still executed.
 
-Such a client has not timed out; it just wants no reply.
+A client that closes so soon has not given up on the request. It just doesn't need the reply.
 """
 UNREAD_BYTES = 64 << 10
 """If more received bytes than this wait to be parsed, the connection stops reading from its socket."""
@@ -56,8 +56,8 @@ WAITING = frozenset(
 )
 """The commands that are executed only after all earlier requests have been answered.
 
-A change of subscriptions thus takes effect in order with the messages that the client itself publishes, and no message
-arrives before the confirmation of its subscription.
+This gives two guarantees. A client's subscriptions change only after its earlier PUBLISH commands have finished. And
+the client gets the confirmation of a subscription before any of that subscription's messages.
 """
 
 log = structlog.get_logger()
@@ -162,7 +162,7 @@ class Connection(asyncio.Protocol):
             self._set_reading(False)
 
     def eof_received(self) -> None:
-        # Execute the waiting requests now, because the connection will be closed before its scheduled turn.
+        # Execute the waiting requests now. They were scheduled for later, but the connection will be closed by then.
         if self._scheduled and self._loop.time() - self.active_at < HANG_UP_S:
             self._work()
 
@@ -310,8 +310,8 @@ class Connection(asyncio.Protocol):
     def failure(self, error: RequestError) -> bytes:
         """Returns the reply for an error.
 
-        If the error is a refusal that may be due to stale state, this also closes the connection, because clients try
-        another member only after that.
+        A stale member may refuse a client only because its copy of the accounts is outdated. In that case, this also
+        closes the connection, because Redis clients try another member only after a disconnect.
         """
         if retryable_if_stale(error, self._freshness) is not error:
             self.abort()
@@ -365,8 +365,9 @@ class Connection(asyncio.Protocol):
     def reply_in_parts(self, parts: Iterator[bytes], count: int) -> None:
         """Replies with all `parts`, followed by the error if the iterator raises RequestError.
 
-        No pub/sub message is sent before the parts. `count` is the number of names in the request. If it exceeds
-        AT_ONCE_MAX, other tasks run while the parts are made, except in a transaction.
+        No pub/sub message is sent before the parts. `count` is the number of channels or patterns in the request. If it
+        exceeds AT_ONCE_MAX, other tasks may run between two parts. Within a transaction, all parts are always made at
+        once.
         """
         made: list[bytes] = []
 

@@ -85,7 +85,8 @@ class AddressList:
             for protocol, path in _PATHS.items():
                 yield at(protocol, *(client if front else plain), path)
         for name, bound in self._host.addresses():
-            # Omit an unset `eureka_address`, because Eureka is also served beside the HTTP API. DNS never uses TLS.
+            # Don't list Eureka as turned off if `eureka_address` is unset: it is still served at the address of the
+            # HTTP API. DNS never uses TLS.
             if bound or name != "eureka":
                 title = _TITLES.get(name, name.title())
                 yield at(

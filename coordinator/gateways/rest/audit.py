@@ -67,7 +67,7 @@ class AuditReader:
         self.endpoints = (Endpoint("GET", "/audit", self.search_audit_log, about_node=True),)
 
     async def search_audit_log(self, call: HttpCall, query: AuditQuery) -> AuditEntries:
-        """Returns logins, denials and administrative calls that this node has recorded. Needs the role root.
+        """Searches this node's audit log of logins, denied requests and administrative calls. Needs the role root.
 
         Repeated logins or denials are combined into one entry, which appears up to a minute late.
         """

@@ -167,7 +167,8 @@ async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
 
 async def _messages(call: HttpCall, query: Subscription) -> AsyncGenerator[bytes]:
     loop, news = asyncio.get_running_loop(), asyncio.Event()
-    # The ping timer is renewed only after it has fired, so that messages need no timers of their own.
+    # This timer wakes the loop to send a ping. It is not restarted for each message, but only after it has fired, which
+    # is cheaper.
     timer = loop.call_later(PING_S, news.set)
     subscriber = call.node.open_subscriber(news.set, cost=STREAM_COST, peer=call.peer)
     try:

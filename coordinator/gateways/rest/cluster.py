@@ -67,7 +67,10 @@ class Alarm(Struct, kw_only=True):
 
 
 class Outage(Struct, kw_only=True):
-    """Describes a stale node, which has been unable to confirm its state for longer than an election takes."""
+    """Describes a stale node, which can't confirm that its data is up to date.
+
+    A node counts as stale once this has lasted longer than a leader election takes.
+    """
 
     age_s: Annotated[
         float | None,
@@ -91,8 +94,8 @@ class Cluster(Struct, kw_only=True):
     outage: Annotated[
         Outage | None,
         Meta(
-            description="Describes the outage if the replying node's state may be out of date. Otherwise, the field "
-            "is null."
+            description="Says for how long the replying node has been unable to confirm that its data is up to date. "
+            "The field is null if the node is not stale."
         ),
     ]
     members: list[Member]

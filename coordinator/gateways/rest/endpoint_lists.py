@@ -40,7 +40,7 @@ class Filter(Struct, kw_only=True):
             bool,
             Meta(
                 description="Whether to send a service's proxies, if it has any, instead of its instances. By "
-                "default, a caller at the address of a proxy gets the instances, and other callers get the proxies."
+                "default, callers get the proxies. Only a request from a proxy's own IP address gets the instances."
             ),
         ]
         | None
@@ -74,8 +74,8 @@ async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamRespo
     `state` and `guarded`. A slow caller gets only the newest list. The node sends an event or a ping at least every 2
     seconds.
 
-    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends its last list, with
-    `"stale": true`, and ends the stream.
+    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends the last endpoints
+    that it knows, marked with `"stale": true`. It then ends the stream.
     """
     return await _follow(call, query, check_service_field(query.service), "")
 
@@ -84,7 +84,8 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
     """Streams endpoints as `/endpoints/{service}` does, but for all services whose names begin with a prefix.
 
     When a service disappears, an empty list is sent for it. The event `complete` is sent once the initial lists of all
-    services have been sent. A service that the stream has not named by then no longer exists.
+    services have been sent. At that point, a client that has reconnected should forget each service for which it got no
+    list: that service no longer exists.
     """
     return await _follow(call, query, "", check_prefix_field(query.prefix))
 
@@ -98,8 +99,8 @@ async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> w
     else:
         await catch_up(call)
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
-        # End the stream as soon as this node is stale. The caller keeps its list, so it loses nothing by trying another
-        # node.
+        # End the stream as soon as this node is stale. The client can go on using its last list of endpoints while it
+        # connects to another node.
         return await send_events(
             call, _events(call, query, follower, stale), for_state=not stale, stale_wait=lambda: 0.0
         )

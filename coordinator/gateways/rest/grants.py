@@ -40,7 +40,11 @@ _PURPOSES = {each.option: each for each in PURPOSES}
 
 
 class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A set of rights of a role. It has either `purpose` and `name` for a permission preset, or `access` and keys."""
+    """A set of rights of a role.
+
+    For a preset of permissions, set `purpose` and, if needed, `name`. For a single permission, set `access`, `kind` and
+    `key`.
+    """
 
     purpose: Annotated[
         str,
@@ -106,7 +110,7 @@ async def list_purposes(call: HttpCall) -> Purposes:
 async def grants_of(
     permissions: Sequence[Permission], layout: Layout, slicer: TimeSlicer
 ) -> list[Grant]:
-    """Groups permissions into the purposes that they make up, and lists the remaining permissions after those."""
+    """Returns a grant for each preset that the permissions contain, and then one for each remaining permission."""
     await slicer.step()
     held, grants = _held(permissions), []
     left = dict(held)

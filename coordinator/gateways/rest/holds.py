@@ -49,15 +49,15 @@ class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
     state: Annotated[
         str | None,
         Meta(
-            description="The initial state of the instance. A later request with the same `run` does not change "
-            "the state."
+            description="The initial state of the instance. It is ignored when a registered program reconnects, that "
+            "is, repeats the request with the same `run`."
         ),
     ] = None
     run: Annotated[
         str | None,
         Meta(
-            description="Identifies this run of the program. Use any text that is new with each start, such as a "
-            "UUID."
+            description="An id that lets the cluster tell a program's reconnect from its restart. Use any text that "
+            "is new with each start, such as a UUID."
         ),
     ] = None
 

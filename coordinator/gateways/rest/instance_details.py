@@ -106,8 +106,8 @@ class InstanceDetails(Struct, kw_only=True):
         str | None,
         Meta(
             description="The API through which the instance was registered: `native`, `http`, `consul`, `eureka`, "
-            "`zookeeper` or `etcd`. It is null if `native` and `http` can't be told apart because the instance's "
-            "session has ended."
+            "`zookeeper` or `etcd`. Only an instance's session distinguishes `native` from `http`, so for these two "
+            "APIs the field is null once the session has ended."
         ),
     ]
     last_healthy: Annotated[
@@ -177,8 +177,8 @@ def interface_of(system: Node, found: instances.Instance) -> str | None:
     """
     if found.interface:
         return found.interface
-    # The native API and the HTTP API write the same definition. Tell them apart by the session, which only the HTTP API
-    # opens on the program's behalf.
+    # The native API and the HTTP API write the same definition. Tell them apart by the session's metadata: the HTTP API
+    # opens a session for the instance and labels it, whereas a native client brings its own session.
     if found.session and session_with(system, metadata_of(found.service, found.id), found.session):
         return "http"
     lost = found.session and system.state.session(found.session) is None

@@ -68,8 +68,8 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
     state: Annotated[
         str | None,
         Meta(
-            description="The new state of the instance. If the field is omitted, a state that an operator has set is "
-            "kept, unless the address, port or version has changed."
+            description="The new state of the instance. If the field is omitted, the instance keeps a state that an "
+            "operator has set. That state is reset only if the address, port or version has changed."
         ),
     ] = None
     note: Annotated[
@@ -103,8 +103,8 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     node, ttl_ms, keep_state = call.node, ttl_ms_of(call, body.ttl_s), body.state is None
     revision = session = 0
     metadata = instance_sessions.metadata_of(instance.service, instance.id)
-    # A new process that takes over the instance's id gets a session of its own, so that the old process can't remove
-    # the instance.
+    # Reuse the instance's session only for the same process. A new process with the same instance id gets a new
+    # session, so that the old process can't remove the new instance.
     if found is not None and not is_successor(found.value, definition):
         revision = found.mod_revision
         session = await instance_sessions.renew(
@@ -167,7 +167,7 @@ def _status(word: str) -> str:
 async def _find(call: HttpCall, key: bytes) -> KeyValue | None:
     """Returns the definition of an instance."""
     if (found := call.node.state.get(key)) is None:
-        # This member may not have applied yet what the program wrote through another member.
+        # Catch up and look again. The program may have registered through another member, and this member may lag.
         await call.read()
         found = call.node.state.get(key)
     return found

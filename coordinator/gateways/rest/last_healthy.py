@@ -25,8 +25,8 @@ async def _other_healthy(
 ) -> Instance | None:
     """Returns a healthy instance of a service that has none of these ids, if there is one.
 
-    The search begins at a random place, so that repeated attempts do not all depend on one instance that keeps
-    changing.
+    The caller's write fails if the returned instance changes meanwhile. So the search begins at a random place, to give
+    a retry the chance to pick a more stable instance.
     """
     instances = list(call.caller.catalog.service(service))
     start = random.randint(0, len(instances))
@@ -45,7 +45,10 @@ class Impact(NamedTuple):
     remaining: list[Instance]
     """For each affected service that is not in `stranded`, one instance that would stay healthy."""
     etag: str
-    """An entity tag that changes with the instances' registrations and own states, and with `stranded`."""
+    """The entity tag for `If-Match`.
+
+    It changes when an instance's definition or stored state changes, or when `stranded` changes.
+    """
 
 
 async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
@@ -68,8 +71,8 @@ async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
 async def _conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare, ...]:
     """Checks `If-Match` for an instance, and returns the comparisons for its transaction. Raises RequestError.
 
-    The comparisons also cover another instance that stays healthy. So if two operators drain the last two healthy
-    instances at the same time, one of the requests fails.
+    If the service has another healthy instance, the comparisons require that instance to be unchanged, too. So if two
+    operators drain the last two healthy instances at the same time, one of the requests fails.
     """
     conditions, catalog = Conditions.of(call.request), call.caller.catalog
     if conditions.match is None:
@@ -92,8 +95,8 @@ async def write_if_match(
 ) -> T:
     """Calls `write` with the comparisons that enforce `If-Match` for an instance. Raises RequestError.
 
-    The comparisons can fail although the client's condition still holds, so after such a failure the condition is
-    checked again and the write is retried.
+    The comparisons are stricter than `If-Match`, because they also cover another instance. So if they fail, this checks
+    `If-Match` again and retries the write.
     """
     for _ in range(ATTEMPTS_MAX):
         conditions = await _conditions_for(call, service, id)

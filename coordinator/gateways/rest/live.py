@@ -27,13 +27,16 @@ SAMPLE_S = 1.0
 LOOK_S = 0.1
 """How often a starting node checks whether it knows a leader yet."""
 UNASKED_SAMPLES_MAX = 10
-"""How many samples in a row may reuse the members' last replies while no client listens and nothing changes."""
+"""The maximum number of consecutive samples that are taken without asking the other members.
+
+Their last replies are reused only while no client listens and the cluster's status is unchanged.
+"""
 REPLY_S = 0.25
 """How long other members may take to send their statistics."""
 SAMPLES_KEPT = 300
 ELECTIONS_KEPT = 20
 EVENTS_KEPT = 10
-"""The number of recent events that are buffered for clients that are still receiving an earlier event."""
+"""The number of recent events that are buffered, so that a slow client can catch up."""
 
 
 class Latency(Struct, kw_only=True):
@@ -167,7 +170,8 @@ class LiveFigures:
             await asyncio.sleep(sampled_at + SAMPLE_S - loop.time())
             now = loop.time()
             elapsed_s, sampled_at = now - sampled_at, now
-            self._look_for_election()  # A member that joins learns the leader's name late.
+            # Check here, too, because a member that has just joined learns the leader's name only after the election.
+            self._look_for_election()
             situation = node.consensus_status, node.members()
             if self._followers or situation != asked_in or unasked >= UNASKED_SAMPLES_MAX:
                 figures, asked_in, unasked = await node.figures(REPLY_S), situation, 0

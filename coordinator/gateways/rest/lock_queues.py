@@ -1,4 +1,4 @@
-"""Recognises locks, semaphores and elections by the keys of their contenders, and tells holders from waiters.
+"""Recognises locks, semaphores and elections by their keys. A contender is a client that holds or waits for one.
 
 | interface | key of a contender, which always belongs to a session |
 |---|---|

@@ -42,8 +42,8 @@ class LocksQuery(Struct, kw_only=True):
         Annotated[
             Id,
             Meta(
-                description="Return only the locks that this session holds or waits for, and only this session's "
-                "contenders."
+                description="Return only the locks that this session holds or waits for. Holders and waiters from "
+                "other sessions are left out of `contenders`."
             ),
         ]
         | None
@@ -51,7 +51,9 @@ class LocksQuery(Struct, kw_only=True):
     contenders: Annotated[
         int,
         Meta(
-            ge=0, le=1000, description="The maximum number of contenders to return for each lock."
+            ge=0,
+            le=1000,
+            description="The maximum number of holders and waiters to return for each lock.",
         ),
     ] = 10
     limit: Limit = 100
@@ -72,8 +74,8 @@ class Contender(Struct, kw_only=True):
     value: Annotated[
         str,
         Meta(
-            description="The first 256 bytes of the value in the contender's key. The value describes the program "
-            "or, in an election, is the value that the candidate publishes."
+            description="The first 256 bytes of the value in the contender's key. For a lock or a semaphore, the "
+            "value describes the program. For an election, it is the value that the candidate publishes."
         ),
     ]
     session: Id | None
@@ -133,10 +135,11 @@ class LockReader:
         self.endpoints = (Endpoint("GET", "/locks", self.list_locks),)
 
     async def list_locks(self, call: HttpCall, query: LocksQuery) -> Locks:
-        """Returns locks, semaphores and elections with their contenders, a page at a time.
+        """Returns locks, semaphores and elections with their holders and waiters, a page at a time.
 
-        `search` looks in paths. `text` also looks in kinds, and in the returned holders' values, sessions and authors.
-        The locks of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
+        `search` finds locks by their path. `text` also finds them by their kind, or by the `value`, `session` or
+        `author` of a listed holder. The locks of etcd's, ZooKeeper's and Consul's clients are recognised by the form of
+        their keys.
         """
         node, after = call.node, position_of(query.next)
         node.require_user()

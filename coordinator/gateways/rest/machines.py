@@ -99,8 +99,9 @@ class Undrain(Struct, kw_only=True, forbid_unknown_fields=True):
     visible_only: Annotated[
         bool,
         Meta(
-            description="Report success once the instances that the caller may see are changed. Without this option, "
-            "a caller who may not see all services gets status 409, because the machine may have further instances."
+            description="A caller who may not see all services normally gets status 409, because hidden instances on "
+            "the machine may remain unchanged. With this option, the request succeeds once all instances that the "
+            "caller can see are changed."
         ),
     ] = False
 

@@ -42,8 +42,8 @@ Partial = Annotated[
 Counts = Annotated[
     dict[str, int],
     Meta(
-        description="Maps the 8 most frequent versions, tags or services among the row's instances to their numbers "
-        "of instances."
+        description="Counts the row's instances by version, tag or service, depending on the field. Only the 8 most "
+        "frequent values are listed."
     ),
 ]
 
@@ -72,8 +72,8 @@ class Row(Struct, kw_only=True):
     more: Annotated[
         dict[str, int],
         Meta(
-            description="The number of values that were left out of each of the fields `versions`, `tags` and "
-            "`services`."
+            description="The fields `versions`, `tags` and `services` list at most 8 values each. This field says "
+            "how many values each of them omits."
         ),
     ] = {}
 
@@ -172,9 +172,10 @@ class Tables:
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the services. By default, the services that need attention come first.
 
-        `search` looks in names, and in the versions and tags of the rows. `text` also looks in health, states and
-        interfaces. Services that have lost all their instances are `dead` if the instances failed, and otherwise
-        `empty`.
+        `search` finds services by name, or by a version or tag that their row shows. `text` also finds them by the
+        fields `health`, `states` and `interfaces`.
+
+        A service that has lost all its instances has the health `dead` if they failed, and otherwise `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -199,7 +200,8 @@ class Tables:
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the machines. By default, the machines that need attention come first.
 
-        `search` looks in addresses, names and services. `text` also looks in health, states and interfaces.
+        `search` finds machines by address, by name, or by a service that runs on them. `text` also finds them by the
+        fields `health`, `states` and `interfaces`.
         """
         start = position_in(query.next)
         await catch_up(call)

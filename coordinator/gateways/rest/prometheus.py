@@ -28,8 +28,9 @@ class TargetsQuery(Struct, kw_only=True):
     healthy: Annotated[
         bool,
         Meta(
-            description="Return only healthy instances. If a service has none, return its guarded instances, which "
-            "the cluster keeps listed for a while although their sessions have ended."
+            description="Return only healthy instances. If a service has none, return its guarded instances instead. "
+            "These have lost their sessions, but the cluster keeps them listed for a while because they may still "
+            "work."
         ),
     ] = False
     tag: Annotated[str, Meta(description="Return only instances with this tag.")] = ""
@@ -50,8 +51,8 @@ async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamRespons
     majority of the cluster.
     """
     catalog = call.caller.catalog
-    # Refuse an anonymous caller. An empty list would make Prometheus drop its targets, whereas it keeps them after an
-    # error.
+    # Give an anonymous caller an error instead of an empty list. An empty list would make Prometheus drop its targets,
+    # whereas it keeps them after an error.
     call.node.require_user()
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
     with using(call, service := portable_service(query.service)):

@@ -81,8 +81,8 @@ class Services(Struct, kw_only=True):
     emptied: Annotated[
         list[str],
         Meta(
-            description="The services whose last instance was removed since the last compaction, limited to the most "
-            "recent 1000. Only the first page lists them."
+            description="The services whose last instance was removed since history was last compacted. At most the "
+            "1000 most recent are listed, and only on the first page."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET
@@ -147,8 +147,8 @@ class Instance(Struct, kw_only=True):
     guarded: Annotated[
         bool,
         Meta(
-            description="True if the instance's session has ended, but the guard (self-preservation) keeps the "
-            "instance listed for a while."
+            description="True if the instance's session has ended, but the cluster keeps the instance listed for a "
+            "while because it may still work (self-preservation)."
         ),
     ]
     zone: str | None
@@ -237,8 +237,8 @@ class ServiceQuery(Struct, kw_only=True):
             bool,
             Meta(
                 description="Whether to return the service's proxies, if it has any, instead of its instances. By "
-                "default, the proxies are returned only with `healthy`, and only if the caller is not at the address "
-                "of a proxy."
+                "default, a request with `healthy` gets the proxies, unless it comes from a proxy's own IP address. "
+                "Other requests get the instances."
             ),
         ]
         | None
@@ -310,8 +310,8 @@ class Service(Struct, kw_only=True):
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
     """Returns the instances of a service.
 
-    `search` looks in ids and addresses, and also matches an exact `address:port`. `text` also looks in ports, in states
-    with their notes and authors, and in tags, metadata, zones, versions and weights.
+    `search` finds instances by id, by address, or by an exact `address:port`. `text` also finds them by the fields
+    `port`, `state`, `note`, `state_author`, `tags`, `metadata`, `zone`, `version` and `weight`.
 
     The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
     If-None-Match, the request waits until the service changes.
@@ -384,7 +384,10 @@ def audience_of(call: HttpCall, proxies: bool | None) -> Audience:
 
 
 def _revisions(call: HttpCall, service: str) -> tuple[int, int]:
-    """Returns the revision since which a service is unchanged, and its ETag; see `Catalog.horizon`."""
+    """Returns the revision of a service's last change, and the revision to send as its ETag.
+
+    The ETag is at least `Catalog.horizon`, because members may disagree about older revisions.
+    """
     changed = call.caller.catalog.revision_of(service)
     return changed, changed and max(changed, call.caller.catalog.horizon)
 

@@ -62,8 +62,9 @@ class Session(Struct, kw_only=True):
         str | None,
         Meta(
             description="The protocol that opened the session: `native` (which includes the HTTP API), `consul`, "
-            "`eureka`, `zookeeper`, or `cluster` for the nodes' own sessions. It is null for an etcd lease, and for "
-            "a native session that can't be told apart from a lease."
+            "`eureka`, `zookeeper`, or `cluster` for the nodes' own sessions. It is null for an etcd lease. It is "
+            "also null for a native session with neither metadata nor a disconnect grace period, because such a "
+            "session looks like an etcd lease."
         ),
     ]
     user: (
@@ -87,8 +88,8 @@ class Session(Struct, kw_only=True):
 class SessionDetails(Session, kw_only=True):
     """A session with its keys.
 
-    For another user's session, a caller without the role root sees neither `user` nor `metadata`, and only the keys
-    that the caller may read.
+    If the session belongs to another user, only the role root sees `user` and `metadata`. Keys that the caller may not
+    read are left out.
     """
 
     disconnect_grace_s: float | None
@@ -156,7 +157,7 @@ class SessionReader:
     """The endpoints that read sessions."""
 
     def __init__(self, system: User) -> None:
-        """`system` must have the right to read the data that the interfaces have stored for each session."""
+        """`system` must have the right to read all sessions and keys, from which `_protocol` infers protocols."""
         self._system = system
         self.endpoints = (
             Endpoint("GET", "/sessions", self.list_sessions),
@@ -166,8 +167,9 @@ class SessionReader:
     async def list_sessions(self, call: HttpCall, query: SessionsQuery) -> Sessions:
         """Returns the open sessions, a page at a time.
 
-        `search` looks in ids, users, protocols, metadata and first keys. `text` does the same, and also matches a
-        session's exact number of keys. `text=etcd` and `text=native` also match the sessions whose `protocol` is null.
+        `search` finds sessions by the fields `id`, `user`, `protocol`, `metadata` and `first_key`. `text` does the
+        same, and also matches a session's exact number of keys. `text=etcd` and `text=native` also match the sessions
+        whose `protocol` is null.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
@@ -258,7 +260,7 @@ def _session(call: HttpCall, system: User, record: model.Session) -> Session:
 
 
 def _protocol(system: User, record: model.Session) -> str | None:
-    """Infers the protocol of a session from the data that its interface has stored with it."""
+    """Infers which protocol has opened a session, from the metadata and keys that each gateway stores for it."""
     state, metadata = system.node.state, dict(record.metadata)
     if state.get(record_key(record.id)) or "Consul" in metadata.get("keep_alive", ""):
         return "consul"

@@ -39,7 +39,8 @@ class SubscribersQuery(Struct, kw_only=True):
 class SubscriberList(ServiceSubscribers, kw_only=True):
     """The subscribers of a service.
 
-    Subscribers that ask for this service by name come first, ordered by the services that they belong to.
+    Clients that ask for this service by name come before clients that follow all services. They are sorted by the
+    services that they are instances of.
     """
 
     display_names: DisplayNames | UnsetType = UNSET
@@ -54,9 +55,10 @@ class DependencyList(Dependencies, kw_only=True):
 async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> SubscriberList:
     """Lists the subscribers of a service, collected from all nodes.
 
-    A subscriber is a client that has a watch or a blocking query open for the service's instances, or has recently
-    looked them up over HTTP, Consul's or Eureka's API, or DNS. `coverage` names the nodes that are missing from the
-    result, and the kinds of use that no node can see. An empty list does not prove that nobody needs the service.
+    A subscriber is a client that has a watch or a blocking query open for the service's instances. A client also counts
+    for a while after it has looked them up over HTTP, Consul's or Eureka's API, or DNS. The field `coverage` describes
+    the gaps in the result: the nodes that are missing, and the ways of using a service that nodes can't observe. An
+    empty list does not prove that nobody needs the service.
 
     The caller needs the rights to discover and to register the service. Only the role root sees the names and addresses
     of other users.
@@ -69,10 +71,10 @@ async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> Subscribe
 
 
 async def list_dependencies(call: HttpCall) -> DependencyList:
-    """Returns which services depend on which others, by grouping all subscribers by the service that they belong to.
+    """Returns the dependency graph of services. A service depends on each service that its instances subscribe to.
 
-    The caller needs write access to some keys of services. Without the role root, the result covers only the caller's
-    own programs, and the subscribers of the services that the caller may discover and register.
+    The caller needs write access to some keys of services. Only the role root sees the whole graph. Other users see
+    what their own programs depend on, and what depends on the services that they may both discover and register.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
     names = (name for each in found.dependencies for name in (each.caller, each.service))

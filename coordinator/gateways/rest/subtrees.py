@@ -204,8 +204,8 @@ class ImportQuery(Struct, kw_only=True):
     replace: Annotated[
         bool,
         Meta(
-            description="Also delete the keys under `prefix` that are not in the file. An export file must then end "
-            "with the line that gives its total number of keys, which shows that the file is complete."
+            description="Also delete the keys under `prefix` that are not in the file. To show that it is complete, "
+            "an export file must then still have its last line, which gives the total number of keys."
         ),
     ] = False
     revision: (
@@ -238,7 +238,7 @@ class Imported(Struct, kw_only=True):
 
 
 class SubtreeApi:
-    """The endpoints for subtrees. They transfer each key with all its attributes, or refuse the request."""
+    """The endpoints for subtrees. They refuse a request if a key would lose an attribute, such as its ACL."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -256,8 +256,8 @@ class SubtreeApi:
     def _may_import(self, node: UserNode, query: ImportQuery) -> None:
         """Checks the caller's rights for an import before the body is read.
 
-        Only the body shows whether `prefix` is a plain prefix or a path among Consul's keys, so the right to either is
-        enough here.
+        If the body is an export from Consul, `prefix` is relative to the folder of Consul's keys. Otherwise, it is a
+        plain key prefix. The format is not known yet, so write access to either place is enough here.
         """
         prefix = query.prefix or b""
         placed = with_prefix(in_consul(prefix, self._store.consul_prefix))
@@ -295,10 +295,12 @@ class SubtreeApi:
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
 
-        The keys keep their ACLs, flags and sequence counters. Keys that belong to sessions can be renamed, but are not
-        copied. Live instances and locks in use are neither renamed nor copied. Some keys, such as webhook definitions,
-        act with the rights of their owner. If root copies such keys of other users, each owner's keys are written in an
-        additional revision.
+        The keys keep ZooKeeper's ACLs and sequence counters, and Consul's flags. Keys that belong to sessions can be
+        renamed, but are not copied. Registered service instances and locks that are in use are neither renamed nor
+        copied.
+
+        Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root copies
+        such keys of other users, the copies keep their owners. That takes one additional revision for each owner.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -352,11 +354,12 @@ class SubtreeApi:
         raise keys_changed()
 
     async def restore(self, call: HttpCall, body: Restore) -> Restored:
-        """Restores an earlier version of a key, including its flags.
+        """Restores an earlier version of a key, including the `flags` that Consul's clients store with it.
 
-        The earlier ACL is restored, too, unless the current ACL is stricter. An existing key stays in its current
-        session. A deleted key returns to its former session; if that session has ended, the request fails with 412. As
-        an exception, a key with a TTL is restored with its full TTL if it was deleted less than one TTL ago.
+        The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. An existing key stays in
+        its current session. A deleted key returns to its former session; if that session has ended, the request fails
+        with 412. A key that had its own TTL is an exception: after its deletion, it can be restored for as long as that
+        TTL. Its TTL then starts again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))
@@ -380,11 +383,11 @@ class SubtreeApi:
         raise revision_mismatch(0 if (now := node.state.get(key)) is None else now.mod_revision)
 
     async def export(self, call: HttpCall, query: ExportQuery) -> web.StreamResponse:
-        """Returns all keys with a prefix, as they are at one revision, with their ACLs, flags and sequence counters.
+        """Returns all keys with a prefix, as they are at one revision.
 
-        Keys that belong to sessions are left out, because they represent programs that are running now. In CSV, text
-        like `=1+1` is escaped so that spreadsheets don't run it as a formula, and values with a carriage return are
-        written in base64.
+        The export includes ZooKeeper's ACLs and sequence counters, and Consul's flags. Keys that belong to sessions are
+        left out, because they represent programs that are running now. In CSV, text like `=1+1` is escaped so that
+        spreadsheets don't run it as a formula, and values with a carriage return are written in base64.
         """
         selector = with_prefix(query.prefix or b"")
         await call.read()
@@ -446,9 +449,11 @@ class SubtreeApi:
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
         """Imports the keys of an export (JSON lines or CSV) in one revision.
 
-        The body may also be the output of `consul kv export` or `etcdctl get -w json`, and may have any byte-order mark
-        and line endings. Some keys, such as webhook definitions, act with the rights of their owner. If root imports
-        such keys of other users, each owner's keys are written in an additional revision.
+        The body may also be the output of `consul kv export` or `etcdctl get -w json`. A byte-order mark and any style
+        of line endings are accepted.
+
+        Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root imports
+        such keys of other users, the keys keep their owners. That takes one additional revision for each owner.
         """
         node = call.node
         items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)
@@ -463,8 +468,8 @@ class SubtreeApi:
             present = read_all(node, selector) if query.replace else ()
             missing = [kv.key for kv in present if kv.key not in imported and self._is_pruned(kv)]
             if not all(key.startswith(reach) for key in missing):
-                # `coordctl` would keep these keys and print a warning. This reply can't carry warnings, so refuse the
-                # import instead.
+                # `replace` would delete keys outside of the prefix that the file was exported from. `coordctl` keeps
+                # such keys and prints a warning. This reply can't carry warnings, so refuse the import instead.
                 raise invalid(
                     "the file", f"covers only {_shown(reach)}, so delete only within that"
                 )
@@ -558,7 +563,10 @@ async def _parse(
 
 
 def _reach(coverage: Coverage, prefix: bytes) -> bytes:
-    """Returns the prefix, within `prefix`, whose keys a file may replace. Raises RequestError if there is none."""
+    """Returns the part of `prefix` that the imported file covers. An import may delete keys only there.
+
+    Raises RequestError if the file covers nothing.
+    """
     if (reach := coverage.reach(prefix)) is None:
         raise invalid("the file", "has no keys, and does not show what was exported")
     if coverage.common is not None and not coverage.copies_keys:

@@ -85,8 +85,8 @@ class RoleChanged(AccountsChanged, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="The access that the role has lost, `read` or `write`, if the grant replaced a "
-                "permission for the same keys."
+                description="A grant replaces the role's earlier permission for the same keys. If the role loses "
+                "access as a result, this field names that access: `read` or `write`."
             ),
         ]
         | UnsetType
@@ -164,9 +164,9 @@ async def add_role(call: HttpCall, body: AccountName) -> AccountsChanged:
 async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> RoleChanged:
     """Grants or revokes rights, as `coordctl role grant` and `role revoke` do. Needs the role root.
 
-    Granting a purpose (a permission preset) only adds rights, while a grant with `access` replaces the role's
-    permission for exactly the same keys. The permissions of a purpose are changed one after the other. If that fails
-    halfway, send the request again.
+    Granting a purpose (a permission preset) only adds rights. In contrast, a grant with `access` replaces the role's
+    permission for exactly the same keys. A purpose may consist of several permissions, which are not changed
+    atomically. If the request fails halfway, send the request again.
     """
     await _require_match(call, Accounts.role, query.name)
     await call.read()

@@ -133,8 +133,8 @@ class Roles(Struct, kw_only=True):
 async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
     """Lists users, a page at a time. A caller without the role root gets only its own user.
 
-    `search` looks in names. `text` also looks in roles, and in the descriptions of API tokens, or in the id of a token
-    without a description.
+    `search` finds users by name. `text` also finds them by their roles, or by the descriptions of their API tokens. If
+    a token has no description, its id is searched instead.
     """
     node = call.node
     await call.read()
@@ -163,7 +163,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
     """Lists the caller's roles, a page at a time. A caller with the role root gets all roles.
 
-    `search` looks in names. `text` also looks in the field `grants`, if the request asks for that field.
+    `search` finds roles by name. If the request sets `grants`, `text` also finds them by their grants.
     """
     await call.read()
 

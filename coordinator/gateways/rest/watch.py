@@ -53,8 +53,8 @@ POLL_SIZE_BYTES = 1024 * 1024
 """The approximate maximum size of a long poll's reply, and of one event."""
 
 
-# This subclass keeps the schema's name in the OpenAPI description stable. That name contains the path of this module,
-# because another schema is called `Changes`, too.
+# Two schemas are called `Changes`, so their names in the OpenAPI description include the paths of their modules.
+# Defining this subclass here keeps the published name unchanged.
 class Changes(RevisionChanges, kw_only=True):
     """All changes of the watched keys in one revision."""
 
@@ -178,9 +178,9 @@ async def _events(
                 announced = feed.seen or announced
                 yield progress(announced)
             elif announced < node.state.compacted_revision:
-                # The revision of the last event has been compacted, so a web page, which can't see the ids of pings,
-                # could no longer resume. Send a newer revision in a `start` event, which every client already handles
-                # for reconnects.
+                # A web page resumes from the revision of its last event, because it can't see the ids of pings. That
+                # revision has now been compacted, so give the page a newer one. Use a `start` event for this, because
+                # every client already handles that event after a reconnect.
                 announced = feed.seen or announced
                 yield event("start", {"revision": announced}, announced)
             else:

@@ -1,8 +1,8 @@
-"""Arranges the endpoints of a service by zone and weight, once for all callers of a zone.
+"""Arranges the endpoints of a service by zone and weight, as an xDS assignment. Callers in one zone share it.
 
-Clients ignore the weights of endpoints, but respect the weights of localities. So the endpoints with the same weight
-form one locality. Clients also reject a whole assignment if even one endpoint has a host name instead of an IP address,
-or if an address is listed twice.
+Clients ignore the weights of endpoints, but respect the weights of localities (xDS's groups of endpoints). So the
+endpoints with the same weight form one locality. Clients also reject a whole assignment if even one endpoint has a host
+name instead of an IP address, or if an address is listed twice.
 """
 
 from __future__ import annotations
@@ -21,9 +21,15 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 ENDPOINTS_MAX = 10_000
-"""The limit for one assignment: clients connect to all endpoints, and the sum of the weights must fit into 31 bits."""
+"""The maximum number of endpoints in an assignment.
+
+There is a limit because clients connect to every endpoint, and because the sum of the weights must fit into 31 bits.
+"""
 ZONES_MAX = 64
-"""If a service has more zones, callers don't prefer their own zone, because each zone needs a separate encoding."""
+"""The maximum number of zones for which callers prefer the endpoints in their own zone.
+
+Each zone needs a separately encoded assignment, so all callers of a service with more zones get the same assignment.
+"""
 EJECTION_KEY = "xds-ejection"
 """The metadata key that enables outlier detection, if all endpoints set it to `on`.
 
@@ -62,8 +68,9 @@ class Assignment:
         gone = old.priorities.keys() - self.priorities.keys()
         if not gone:
             return self
-        # Clients recognise a priority by its localities. So a dropped locality stays with the remaining localities of
-        # its old priority. If none remains, that priority goes last.
+        # Across updates, clients identify a priority level by the localities in it, not by its number. So put each
+        # dropped locality on the level that now has the other localities of its old level. If all of those were dropped
+        # too, add a level at the end, where it delays no calls.
         moved = {old.priorities[k]: self.priorities[k] for k in old.priorities.keys() - gone}
         used, parts = set(self.priorities.values()), [self.content]
         for number, (zone, weight) in enumerate(gone):
@@ -171,6 +178,7 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) ->
             localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
             priorities[place, weight] = priority
             await slicer.step()
-    # Clients would eject even the only endpoint of a priority, so enable ejection only if some priority has several.
+    # Clients would eject a failing endpoint even if it is the only one on its priority level. So enable ejection only
+    # if at least one level has several endpoints.
     ejects = len(endpoints) > len(tiers) and all(each.ejectable for each in endpoints)
     return Assignment(b"".join(localities), priorities, ejects)

@@ -1,6 +1,7 @@
 """Infers from the requests on an xDS stream which client sent them, and which resources that client has.
 
-This decides how a stale member may treat the client. See DESIGN.md.
+A stale member needs this to steer the client to a better member, because each gRPC implementation reconnects
+differently. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -22,11 +23,15 @@ STAY_S = 5.0
 REFUSALS = 3
 """How many streams of a connection are refused, to make the client fall back to another server.
 
-The refusals take about 6 s. A client that has no resources by then has found no better server.
+The refusals take about 6 s. If the client still has no resources by then, it has found no better server, so the stale
+member serves it.
 """
 JS_BACKOFF_FACTOR = 1.6
 JS_BACKOFF_STEPS = 9
-"""After this number of steps, a stream lasts 137 s. The backoff of grpc-js stops growing at about 120 s."""
+"""The maximum number of times that `Client.stay_s` lengthens the streams of grpc-js to match its reconnect backoff.
+
+A stream then lasts 137 s, which is enough because that backoff stops growing at about 120 s.
+"""
 
 
 class Client:
@@ -55,7 +60,8 @@ class Client:
     def lacks(self, name: str) -> bool:
         """Returns whether the client certainly has no assignment for a target.
 
-        If the client has clusters from an earlier stream, that is unknown until its first request for assignments.
+        A client that has clusters from an earlier stream may have assignments, too. For such a client, this returns
+        False until its first request for assignments shows which ones it has.
         """
         told = ASSIGNMENT in self._versions or not self._versions.get(CLUSTER)
         return told and name not in self.lists
@@ -66,7 +72,10 @@ class Client:
 
     @property
     def is_new(self) -> bool:
-        """Whether the client has never had a response from this server entry of its bootstrap file."""
+        """Whether the client has never had a response from this xDS server.
+
+        To a client, each server entry in its bootstrap file is one server, even if the entry lists several members.
+        """
         return not any(self._versions.values())
 
     @property
@@ -79,10 +88,10 @@ class Client:
         return min(_number(self._versions.get(LISTENER, "").partition(".")[2]), JS_BACKOFF_STEPS)
 
     def version(self, revision: int) -> str:
-        """Returns the version for listeners and clusters.
+        """Returns the `version_info` for responses with listeners or clusters.
 
-        For grpc-js, the version includes a count of the client's streams. The client sends the version back on its next
-        stream, so any member can continue the count.
+        For grpc-js, the version includes a count of the client's streams, from which `stay_s` estimates its backoff.
+        The client sends the version back on its next stream, so any member can continue the count.
         """
         return f"{revision}.{self._earlier_streams + 1}" if self.is_a(JS) else str(revision)
 
@@ -95,9 +104,9 @@ class Client:
     def should_fall_back(self, peer: str, refused: deque[str]) -> bool:
         """Returns whether a stale member should refuse the stream, so that the client tries another server.
 
-        Any response could keep the client from falling back to a better server in its bootstrap file, so call this only
-        before the first response. `refused` has the peer addresses of the streams that were recently refused for that
-        reason.
+        Call this only before the first response. A client falls back to the next server in its bootstrap file only if a
+        stream fails without any response. `refused` has the peer addresses of the streams that were recently refused to
+        cause a fallback.
         """
         if not (self.is_new and self.is_a(C_CORE, GO, JAVA)):
             return False
@@ -105,9 +114,10 @@ class Client:
             # A new client that already asks for assignments must have got its clusters from another server.
             return True
         if not self.is_a(C_CORE):
-            # Always refuse a new Go or Java client if its node id says that its bootstrap file has several servers.
-            # These clients can't use a server entry that lists several addresses, and may look new although another
-            # server is serving them.
+            # A Go or Java client may look new even while another server is serving it, and stale data must not replace
+            # what it has. So always refuse it if its bootstrap file has several servers, which the node id shows. That
+            # includes files that begin with a list of addresses: these clients can't use such an entry, and rely on the
+            # entries after it.
             return self._id in (ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK)
         if self._id != ID_WITH_FALLBACK or refused.count(peer) >= REFUSALS:
             return False

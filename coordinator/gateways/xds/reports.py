@@ -1,4 +1,4 @@
-"""Logs (at a limited rate) and counts in metrics the problems that xDS has no way to report to its clients."""
+"""Reports problems of xDS streams in metrics and in a rate-limited log, because xDS can't report them to clients."""
 
 from __future__ import annotations
 

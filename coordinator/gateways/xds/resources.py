@@ -1,7 +1,7 @@
-"""Encodes the three resources of a target, each of which has the target's name.
+"""Encodes the three xDS resources that describe a target, such as `xds:///payments`. Each has the target's name.
 
-A client asks for the *listener*, whose route names a *cluster*, whose *assignment* lists the endpoints. The numbers in
-this module are protobuf field numbers from Envoy's API, version 3.
+A client first asks for the *listener*, which routes calls to a *cluster*. The cluster refers to an *assignment*, which
+lists the endpoints. The numbers in this module are protobuf field numbers from Envoy's API, version 3.
 """
 
 from __future__ import annotations

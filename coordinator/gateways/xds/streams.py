@@ -40,9 +40,12 @@ grpc-java shows this name in its errors. grpc-js is never sent this target's ass
 RIGHTS_CHECK_S = 1.0
 """How often the user's rights are checked again for a target that was refused for lack of permission."""
 OPENING_S = 0.25
-"""How long a stale member waits before its first response. By then, a client has named all resources that it has."""
+"""How long a stale member waits before its first response, so that the client can first say what it already has."""
 SETTLING_S = 1.0
-"""How long a client gets to ask for the other resources of a new target, before a stale member ends its stream."""
+"""How long a stale member keeps a stream open after the client has changed its subscriptions.
+
+A client needs this time to ask in turn for the listener, the cluster and the assignment of a new target.
+"""
 _NO_STATE = Assignment(resources.refusal("the xDS server is not current"))
 
 
@@ -81,7 +84,10 @@ class DiscoveryStream:
         self._began_at = self._asked_at = self._loop.time()
         self._guard: asyncio.Task[None] | None = None
         self._was_current = False
-        """Whether a linearizable read has succeeded. From then on, the client has nothing newer than this member."""
+        """Whether a linearizable read has succeeded during this stream.
+
+        After such a read, this member's data is at least as new as anything that the client got from other members.
+        """
         self._gives_last_state = False
         self._wanted: dict[str, frozenset[str]] = dict.fromkeys(
             (LISTENER, CLUSTER, ASSIGNMENT), frozenset()
@@ -179,7 +185,7 @@ class DiscoveryStream:
         """Returns whether this member becomes current before the deadline.
 
         Ends the stream if the member may not serve its last known state. A stream of grpc-js stays open, because that
-        client must get an answer (see DESIGN.md).
+        client treats a resource as missing if a request for it gets no answer (see DESIGN.md).
         """
         freshness = self._node.freshness
         with suppress(TimeoutError):
@@ -200,8 +206,8 @@ class DiscoveryStream:
     def _withholds(self, name: str) -> bool:
         """Returns whether the client gets a placeholder instead of a target's assignment.
 
-        That is the case for grpc-js, which must get an answer, if it lacks the assignment and this stale member may not
-        serve its last known state.
+        A stale member is not always allowed to serve its last known state. But grpc-js treats a resource as missing if
+        it gets no answer. So such a member sends grpc-js a placeholder for each assignment that it lacks.
         """
         client, freshness = self._client, self._node.freshness
         unfit = freshness.is_stale() and not freshness.offers_last_state()
@@ -210,7 +216,7 @@ class DiscoveryStream:
     def _may_send(self, type_url: str, name: str = "") -> bool:
         """Returns whether a resource may be sent. For an assignment, `name` is its target.
 
-        A stale member must not replace resources of the client that may be newer than its own.
+        The client's resources may be newer than a stale member's data, so a stale member must not replace them.
         """
         if name == NOWHERE and self._client.is_a(JS):
             return False
@@ -227,7 +233,8 @@ class DiscoveryStream:
     def _acknowledges(self, request: DiscoveryRequest) -> bool:
         """Returns whether a request only acknowledges a response, as most do.
 
-        Such requests skip the scheduler's queue, but at most one does so for each response that was sent.
+        Acknowledgements don't wait for their turn in the scheduler. To keep a client from abusing this, only one
+        request counts as an acknowledgement for each response that was sent.
         """
         names, wanted = request.resource_names, self._wanted.get(request.type_url)
         if not (self._unanswered and wanted and len(names) == len(wanted)):
@@ -279,7 +286,7 @@ class DiscoveryStream:
         return served
 
     def _follow_wanted(self) -> None:
-        """Starts and ends tasks, so that each name in the last request of any type has a task."""
+        """Starts and ends tasks, so that there is one for each target that the client is subscribed to."""
         node, reports, count_max = self._node, self._reports, self._settings.xds_targets_max
         names = frozenset[str]().union(*self._wanted.values())
         if len(names) > (own_max := self._settings.xds_targets_per_stream_max):
@@ -302,8 +309,8 @@ class DiscoveryStream:
     async def _follow(self, name: str) -> None:
         """Sends the changes of one target.
 
-        A refused target gets an assignment that drops all calls. It must not end the stream, which a program shares
-        among all its targets.
+        A refused target gets an assignment that drops all calls. The stream stays open, because the program's other
+        targets use it too.
         """
         await TimeSlicer(self._node.user).step()
         service, _, tag = name.partition("/")

@@ -50,7 +50,7 @@ class Client:
         self.unrestricted = False
         """Whether the client has all rights to keys, because its user has the role root or authentication is off."""
         self.imports = False
-        """Whether the client was allowed to bypass all ACLs for an import."""
+        """Whether the client may bypass all ACLs, because it is importing znodes."""
         self.sasl: Exchange | None = None
 
         self.session = 0
@@ -72,13 +72,13 @@ class Client:
         self.watched: tuple[set[bytes], ...] = (set(), set(), set(), set())
         """The paths for each kind of watch."""
         self.watcher = ""
-        """The user whose share of the node's watch limit is charged for this client's watches."""
+        """The user against whose watch limit this client's watches count."""
 
     def deadline(self, now: float) -> float:
         """Returns the deadline of a request.
 
-        The request also waits while there is no leader, because the only way to report a missing leader is to close the
-        connection.
+        A request keeps waiting while there is no leader. ZooKeeper's protocol has no error for that situation, so
+        failing the request would mean closing the connection.
         """
         return StaleWaitDeadline(now + self.timeout_s)
 

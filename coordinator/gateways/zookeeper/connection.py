@@ -34,11 +34,15 @@ if TYPE_CHECKING:
 
 UNANSWERED_MAX = 1_000
 UNANSWERED_BYTES = 4 << 20
-"""No further requests are read while the unanswered requests reach UNANSWERED_MAX in number, or this total size."""
-OVERTAKEN_MAX = 32
-"""A write is not proposed while more reads than this are queued before it. Listings count as several reads.
+"""No further requests are read while the unanswered requests have this total size.
 
-This limits memory, because the replies to these reads are built even if the client does not read from its socket.
+UNANSWERED_MAX limits their number in the same way.
+"""
+OVERTAKEN_MAX = 32
+"""The maximum number of queued reads that a write may overtake. A listing counts as several reads.
+
+These reads must be executed before the write is applied, even if the client is not reading from its socket. Their
+replies then wait in memory. So a write that follows more reads is not proposed until some of them are answered.
 """
 UNSENT_BYTES = 256 << 10
 """No further requests are read while a client has more unsent data than this."""
@@ -262,9 +266,9 @@ class Connection(asyncio.Protocol):
         return Excess(f"{what} before the login", error.size, most)
 
     def _has_time(self) -> bool:
-        """Returns whether this turn has time for another request.
+        """Returns whether the current call of `_work` may handle another request before other tasks get to run.
 
-        The first request of a turn always runs, as it may be a ping.
+        The first request of each call always runs, because it may be a ping, which must not be delayed.
         """
         began, self._began = self._began, True
         return not began or self._scheduler.has_time()
@@ -321,8 +325,8 @@ class Connection(asyncio.Protocol):
         if SUPER in client.identities:
             frames.size_bytes_max += RESTORE_EXTRA_BYTES
         idle = known and not (self._turns or client.read_only or self._blocked())
-        # Disconnect a client whose session does not exist. A client has no writer here if authentication was turned off
-        # before it had logged in.
+        # Disconnect a client whose session does not exist. It may never have got one: a session is opened only after
+        # the login, and authentication may have been turned off before that. `writer` is then None.
         if idle and not (client.writer and self._service.node.state.session(client.session)):
             self.abort("session_ended")
         while not self._blocked() and (self._held is not None or frames.unread_bytes):
@@ -445,7 +449,10 @@ class Connection(asyncio.Protocol):
             return replies.reply(xid, zxid, writes.code_of(error) or Error.SYSTEM_ERROR)
 
     def _read_early(self, last: _PendingRequest) -> None:
-        """Executes the reads up to `last`, because the write that follows them is about to be applied."""
+        """Executes the queued reads up to `last` now, so that they don't see the write that the client sent after them.
+
+        This is called just before that write is applied.
+        """
         if self._closing:
             return
         self._service.watches.catch_up()
@@ -480,8 +487,8 @@ class Connection(asyncio.Protocol):
             if self._out_size > UNSENT_BYTES or (future is None and not self._has_time()):
                 self.schedule()
                 return
-            # A client assumes that it has all events up to a reply's zxid, so use a zxid that precedes the events that
-            # are still held back.
+            # A client assumes that it has received all watch events up to the zxid (revision) in a reply. So if events
+            # are still held back, report a zxid from before those events.
             self.zxid = self._early[0].zxid if self._early else revision
             if future is not None:
                 self._answer(turn, future)

@@ -21,8 +21,9 @@ def setup(host: Host) -> None:
         "zookeeper_address",
         partial(Connection, service),
         limit="zookeeper_connections_max",
-        # The gateway handles staleness itself. A stale member accepts only four-letter words and read-only clients, and
-        # keeps the existing connections for as long as their session timeouts allow.
+        # Keep the port open while this member is stale, because the gateway handles that case itself. It then serves
+        # new connections only for four-letter commands (such as `ruok`) and read-only clients. Existing connections
+        # stay open for as long as their session timeouts allow.
         last_state=True,
     )
     host.task("ZooKeeper: renew sessions", service.sessions.renew)

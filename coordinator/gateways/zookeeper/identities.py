@@ -20,7 +20,7 @@ from coordinator.state.model import Identity
 
 IDENTITIES_MAX = 32
 NAME_SIZE_BYTES_MAX = 256
-"""The number and size of identities are limited because each write stores its client's identities in the log."""
+"""The number and size of identities are limited because each write stores its client's identities in Raft's log."""
 
 _ATTRIBUTES = {
     "commonName": "CN",
@@ -99,8 +99,8 @@ async def _sasl_step(
         client.sasl = Exchange(passwords)
         return client.sasl.challenge()
     user, last = exchange.verify(token)
-    # The JAAS file has passwords of the cluster's users. So a wrong proof counts as a failed login, and the limits on
-    # failed logins apply.
+    # The passwords in the JAAS file are also those of the cluster's users, so SASL must not allow unlimited guessing.
+    # Count a wrong SASL response as a failed login, so that the limits on failed logins apply.
     accounts = client.caller.node.state.accounts
     if not _has_user(client):
         await client.caller.log_in(user, passwords[user] if last else secrets.token_hex())

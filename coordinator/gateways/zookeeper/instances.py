@@ -1,4 +1,4 @@
-"""Lists in the catalog the instances that Curator's discovery and Spring Cloud Zookeeper register as znodes."""
+"""Copies service instances into the catalog from the znodes of Curator's discovery and Spring Cloud Zookeeper."""
 
 from __future__ import annotations
 
@@ -67,7 +67,10 @@ def registration_of(service: str, id: str, data: bytes) -> registration.Registra
 
 
 def _start_of(data: bytes) -> object:
-    """Returns a value that identifies one run of a program: Curator's registration time, or else the whole data."""
+    """Returns a value that tells a restarted program from its earlier run.
+
+    The value is Curator's registration time or, if that is missing, the znode's whole data.
+    """
     fields = parse_object(data) if len(data) <= SIZE_BYTES_MAX else None
     return _object(fields).get("registrationTimeUTC") or data
 

@@ -30,8 +30,8 @@ _ERRORS = {
 def configuration(node: UserNode) -> bytes:
     """Returns the data of `/zookeeper/config`, which is empty on a single server.
 
-    The election port is 0, because members have no such port. Client addresses are left out, so Curator keeps the
-    connection string that it was given.
+    The election port is 0, because members have no such port. Client addresses are left out. Otherwise, Curator would
+    replace its configured connection string with them.
     """
     servers = _servers(node)
     return b"" if servers.count(b"\n") < 2 else servers + b"version=%x" % zlib.crc32(servers)

@@ -13,7 +13,7 @@ EVENT_XID = -1
 """The xid that marks a watch event. A reply has the xid (sequence number) of its request in the same field."""
 PASSWORD_SIZE_BYTES = 16
 IMPORT_SCHEME = "coordinator-import"
-"""With this scheme of `addauth`, `import-zookeeper` asks to bypass all ACLs."""
+"""The scheme that `import-zookeeper` sends in an `addauth` request, to ask for the right to bypass all ACLs."""
 RESTORED_TIME_MS_MAX = (1 << 62) - 1
 RESTORE_EXTRA_BYTES = 4096
 """The number of bytes by which a super user's request may exceed the size limit.

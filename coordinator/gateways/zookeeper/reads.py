@@ -27,7 +27,10 @@ CHILDREN_AT_ONCE = 2_000
 NAMES_PER_STEP = 250
 
 Body = bytes | asyncio.Task[bytes]
-"""The body of a reply, or a task that encodes a long body from the state at the time of the handler's call."""
+"""The body of a reply or, if the body is long, a task that encodes it.
+
+The task uses the state as it was when the handler was called.
+"""
 Handler = Callable[[Client, Any], Body]
 """Returns the body of the reply to a request. Raises Refusal and RequestError."""
 FoundT = TypeVar("FoundT")

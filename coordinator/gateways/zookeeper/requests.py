@@ -112,7 +112,8 @@ class SetWatches(Request, gc=False):
     lists: bytes
     """The lists of watched paths, which `paths` decodes lazily.
 
-    Only the size of a frame limits their length, because the C client sends all its watches in one request.
+    The usual limit on the length of lists does not apply, because the C client sends all its watches in one request.
+    Only the size of the frame is limited.
     """
 
     def paths(self) -> Iterator[tuple[int, bytes]]:

@@ -40,7 +40,10 @@ _SETTINGS = {
     "watches": "watches_max",
     "sessions": "sessions_max",
 }
-"""The settings that define each limit, by an error's reason or by the resource whose per-user share was exceeded."""
+"""The settings to name in the log when a limit is exceeded.
+
+The key is the error's reason or, if a user has exceeded its share of a resource, the name of that resource.
+"""
 
 log = structlog.get_logger()
 
@@ -128,7 +131,10 @@ class Service:
         raise Refusal(Error.BAD_ARGUMENTS if request.op == Op.SYNC else Error.UNIMPLEMENTED)
 
     def _limits(self, client: Client) -> bytes:
-        """Returns the size limits as JSON. An import needs them, as an oversized request just closes its connection."""
+        """Returns the size limits as JSON, for `import-zookeeper`.
+
+        That tool must know them in advance, because an oversized request closes the connection without an error.
+        """
         if SUPER not in client.identities:
             raise Refusal(Error.NO_AUTH)
         limits, state = self.node.limits, self.node.state
@@ -143,7 +149,7 @@ class Service:
         return json.dumps(told).encode()
 
     def answer_word(self, word: bytes, caller: Caller) -> bytes:
-        """Returns the answer to a four-letter word."""
+        """Returns the answer to one of ZooKeeper's four-letter commands, such as `ruok`."""
         return words.answer(self, word.decode(), caller).encode()
 
     def flush_soon(self, connection: Connection) -> None:
@@ -197,7 +203,8 @@ class Service:
             self.watches.tidy()
             self._check_configuration()
             self._limit_buffers()
-            # Skip the check if this process was paused, so that it first reads what clients have sent meanwhile.
+            # If this process was paused, clients may seem silent only because their data has not been read yet. So
+            # don't check the clients in this round.
             if self._loop.time() - due < pause_s:
                 self._check_clients(self._loop.time())
 

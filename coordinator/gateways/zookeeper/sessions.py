@@ -91,10 +91,11 @@ class Sessions:
         return session.ttl_ms
 
     async def attach(self, client: Client) -> None:
-        """Opens the session of a client in the log, or moves it to this connection. Raises Expired and RequestError.
+        """Opens a client's session in the cluster, or moves it to this connection. Raises Expired and RequestError.
 
-        Does nothing until the client is authenticated. A client can log in only after it has got the id of its session,
-        and anonymous clients must not write to the log.
+        Does nothing until the client is authenticated. Anonymous clients must not write to the Raft log, but in
+        ZooKeeper's protocol a client logs in only after it has got a session id. So the id is handed out first, and the
+        session is opened after the login.
         """
         if client.writer is not None or client.read_only or not client.caller.known:
             return

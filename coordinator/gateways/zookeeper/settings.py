@@ -29,8 +29,9 @@ class ZooKeeperSettings(Section):
     )
     zookeeper_services_path: str = text(
         "/services",
-        "The znode below which Curator and Spring Cloud Zookeeper register instances, which the catalog then lists. "
-        "It must be the same on all nodes. If it is empty, no znodes are listed as instances.",
+        "The znode below which Curator and Spring Cloud Zookeeper register service instances. These instances are "
+        "copied into the service catalog. The setting must be the same on all nodes. If it is empty, no znodes are "
+        "listed as instances.",
         metavar="PATH",
     )
     zookeeper_import: bool = switch(

@@ -76,7 +76,10 @@ class Watches:
     # --- adding and removing --------------------------------------------------------------------------
 
     def add(self, client: Client, kind: Kind, path: bytes) -> None:
-        """Adds a watch for changes after the applied state; call `catch_up` first. Raises Refusal and RequestError."""
+        """Adds a watch for future changes. Raises Refusal and RequestError.
+
+        Call `catch_up` first, or the watch could fire for a change that was applied before it was added.
+        """
         watched = client.watched[kind]
         if path in watched:
             return
@@ -157,10 +160,14 @@ class Watches:
             self._take()
 
     def catch_up(self) -> None:
-        """Sends the events of all applied changes. Call this before sending a reply that may show the changes."""
+        """Sends the events of all applied changes.
+
+        Call this before sending a reply, because ZooKeeper guarantees that a client gets a change's event before it can
+        read the changed data.
+        """
         for watcher in self._stream.watchers.values():
             if not watcher.idle:
-                self._stream.wake(watcher)  # After a snapshot, it may not have been woken yet.
+                self._stream.wake(watcher)  # Loading a snapshot may not have woken the watcher yet.
         while self._stream.ready_count:
             self._take()
 
@@ -170,7 +177,7 @@ class Watches:
             return
         batches = taken[1]
         if not isinstance(batches, list):
-            self._start_over()  # A snapshot has skipped changes.
+            self._start_over()  # This member has loaded a snapshot, so events were lost.
             return
         events_of = self._node.state.znodes.events
         for batch in batches:
@@ -256,10 +263,10 @@ class Watches:
     async def _replay(
         self, client: Client, seen: int, exact: set[bytes], roots: set[bytes]
     ) -> None:
-        """Sends the events of persistent watches from history.
+        """Reads history after the revision `seen`, and sends the events that the client's persistent watches missed.
 
-        Once it reaches the current revision, it returns without yielding, so the caller can add the watches without
-        missing an event.
+        No other task runs between reaching the current revision and returning. So the caller can then add the watches
+        without missing an event.
         """
         while seen > 0:  # A client that has seen no zxid can't say what it has missed.
             while client.link.full:
@@ -290,7 +297,7 @@ class Watches:
 
 
 _AWAITED = (EventType.DATA_CHANGED, EventType.CREATED, EventType.CHILDREN_CHANGED)
-"""The event type that the one-shot watches wait for, for each of the first three lists of `setWatches`."""
+"""The first three lists of `setWatches` hold one-shot watches. These are the event types that they wait for."""
 
 
 def _lineage(path: bytes) -> Iterator[bytes]:

@@ -86,8 +86,8 @@ def _stat(service: Service, *, listed: bool = False) -> str:
 
 
 def _cons(service: Service) -> str:
-    # Leave out connections without a session, such as the connection that sent `cons`. Some parsers fail on the shorter
-    # lines that these would have.
+    # Leave out connections without a session, such as the connection that sent `cons`. Their lines would lack the
+    # session's fields, which makes some parsers fail.
     listed = (each for each in service.connections if each.client.session)
     return _lines(_client(each, brief=False) for each in listed) + "\n"
 
