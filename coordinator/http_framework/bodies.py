@@ -25,8 +25,8 @@ class Body:
     def __init__(self, *pieces: bytes, shares: bool = False) -> None:
         """Creates a body that begins with `pieces`.
 
-        Set `shares` if the pieces stay in memory anyway. The body then only refers to them, and joins them while it is
-        being sent, instead of storing a joined copy.
+        Set `shares` if other objects, such as a cache, keep the pieces in memory anyway. The body then only refers to
+        them, and joins them while it is being sent, instead of storing a joined copy.
         """
         self._shares = shares
         self._parts: list[Sequence[bytes]] = []
@@ -58,14 +58,14 @@ class Body:
         return filter(None, map(b"".join, chain(self._parts, [self._last])))
 
     def response(self, user: str, headers: Mapping[str, str], status: int = 200) -> web.Response:
-        """Returns a response with this body. Sending a large body uses the time slices of `user`."""
+        """Returns a response with this body. The event loop time for sending a large body is charged to `user`."""
         if self.size_bytes <= WHOLE_SIZE_BYTES_MAX:
             return web.Response(body=b"".join(self.parts()), status=status, headers=headers)
         headers = {**headers, hdrs.CONTENT_LENGTH: str(self.size_bytes)}
         return web.Response(body=self._parts_in_slices(user), status=status, headers=headers)
 
     async def _parts_in_slices(self, user: str) -> AsyncIterator[bytes]:
-        # A fast reader causes no backpressure, so yield to the event loop explicitly.
+        # If the client reads quickly, writing a part never has to wait. So yield to the event loop explicitly.
         slicer = TimeSlicer(user)
         for part in self.parts():
             yield part

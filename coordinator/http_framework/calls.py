@@ -32,7 +32,7 @@ class HttpCall:
         self.workers = workers
         self._site = site
         self.stale = False
-        """Whether the state was read although no majority confirmed it."""
+        """Whether the reply may be out of date, because no majority of members confirmed that this node is current."""
 
     @property
     def peer(self) -> str:
@@ -52,9 +52,9 @@ class HttpCall:
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
         """Waits until a read of the state is linearizable. Raises RequestError.
 
-        With `local`, the node does not ask other members. A stale node also serves its own state if the client allows
-        that with the header `STALE`, but only for a request that changes nothing. Set `only_reads` if the request
-        changes nothing although its method is, for example, POST.
+        With `local`, the node does not ask other members. With the header `STALE`, a client allows a node that may be
+        out of date to answer from its own state. That header counts only for requests that change nothing. Set
+        `only_reads` for a request that changes nothing although its method is, for example, POST.
         """
         only_reads = only_reads or self.request.method in SAFE_METHODS
         if not local and only_reads and allows_stale(self.request):
@@ -64,7 +64,10 @@ class HttpCall:
         await self.node.read(local=local, min_revision=0, deadline=self.deadline_s())
 
     async def _confirmed(self) -> bool:
-        """Returns whether a majority confirms a read before the node finds that it is stale. Raises RequestError."""
+        """Asks a majority to confirm that this node is up to date, and returns whether it did.
+
+        Returns False as soon as the node finds that it is stale. Raises RequestError.
+        """
         try:
             with self.node.freshness.required():
                 return await self.node.readable(True, local=False, deadline=self.deadline_s())

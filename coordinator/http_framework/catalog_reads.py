@@ -13,8 +13,8 @@ from coordinator.http_framework.calls import HttpCall
 DisplayNames = Annotated[
     dict[str, str],
     Meta(
-        description="Maps each service's portable name (the form that is used in keys) to the name with which the "
-        "service was registered. Services whose two names are equal are left out."
+        description="Maps each service's normalised name, which is used in keys, to the name with which the service "
+        "was registered. A service is left out if both names are the same."
     ),
 ]
 

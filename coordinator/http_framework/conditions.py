@@ -38,9 +38,9 @@ def etag_of(*facts: object) -> str:
 
 
 def etag_of_keys(kvs: Sequence[KeyValue]) -> str:
-    """Returns the entity tag of a set of keys, which consists of their newest revision and their number.
+    """Returns the entity tag of a set of keys, which consists of their newest revision and the count of keys.
 
-    A write changes the tag by raising the revision, and a deletion changes it by lowering the number.
+    A write changes the tag by raising the revision, and a deletion changes it by lowering the count.
     """
     return f"{max((kv.mod_revision for kv in kvs), default=0)}-{len(kvs)}"
 
@@ -121,7 +121,7 @@ class Conditions:
             raise outdated()
 
     def known(self, revision: int) -> bool:
-        """Returns whether `If-None-Match` names this revision, so that the client knows the value."""
+        """Returns whether `If-None-Match` names this revision, which means that the client already has the value."""
         return self.none_match is not None and self.none_match.match(revision, weakly=True)
 
     def known_within(self, first: int, last: int) -> bool:

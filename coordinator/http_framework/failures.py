@@ -28,7 +28,7 @@ _STATUS_OF_REASON = {
     "METHOD_NOT_ALLOWED": 405,
     "TOO_SLOW": 408,
 }
-"""The HTTP statuses of error reasons for which the usual translation of the gRPC status is too vague."""
+"""Maps error reasons to specific HTTP statuses. Other errors get the HTTP status that matches their gRPC status."""
 
 
 class Problem(msgspec.Struct, kw_only=True):

@@ -71,8 +71,9 @@ class Written(Struct, kw_only=True):
         Annotated[
             Id,
             Meta(
-                description="The key's former session, if a write without the parameter `session` removed the key "
-                "from that session. Only a caller who may read the key gets this field."
+                description="The session that owned the key before this write. The field is present if the write "
+                "detached the key from that session because the parameter `session` was omitted. Only a caller who "
+                "may read the key gets this field."
             ),
         ]
         | UnsetType

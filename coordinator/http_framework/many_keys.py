@@ -64,7 +64,7 @@ async def run_all(
 ) -> int | None:
     """Runs a transaction, and returns its revision, or None if a condition does not hold. Raises RequestError.
 
-    Existing keys stay in their sessions, because users make these writes only to change values.
+    A put keeps an existing key attached to its session, because these endpoints are meant to change only values.
     """
     check_size(call.node.limits, compares, ops)
     await call.read()

@@ -69,7 +69,8 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
     for endpoint in endpoints:
         name = endpoint.handler.__name__
         if name in names:
-            # The handlers for keys also serve `/key?name=`, and each operation needs a unique id.
+            # A handler for keys serves two routes: the key is in the path, or in `/key?name=`. OpenAPI needs a unique
+            # id for each route.
             name += "_by_name"
         names.add(name)
         path = paths.setdefault(PREFIX + re.sub(r"\{/(\w+)\}", r"/{\1}", endpoint.path), {})
@@ -174,7 +175,8 @@ def _content(endpoint: Endpoint, kind: Any, references: References) -> Document:
 def _responses(endpoint: Endpoint, references: References) -> Document:
     content: Document = {}
     for kind in endpoint.replies:
-        # A handler that also returns a document uses `web.Response` only for replies without a body.
+        # If a handler can return either a JSON document or a `web.Response`, that response has no body. So list no
+        # content for it.
         if kind is not web.Response or len(endpoint.replies) == 1:
             content |= _content(endpoint, kind, references)
     found: Document = {

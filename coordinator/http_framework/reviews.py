@@ -44,8 +44,8 @@ class Review(Struct, kw_only=True):
 def line_of(content: bytes, names: Sequence[str]) -> int | UnsetType:
     """Searches a document for a path such as `server`, `port`, and returns the line of the last name that is found.
 
-    This locates an invalid value, whose position the parsers don't keep. The search works for JSON, YAML, TOML and
-    properties files.
+    The parsers don't record the positions of values, so this text search is used to find the line of an invalid value.
+    It works for JSON, YAML, TOML and properties files.
     """
     start = end = 0
     for name in names[:NAMES_MAX]:

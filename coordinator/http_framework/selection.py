@@ -90,8 +90,8 @@ def describe_keys(key: bytes, end: bytes | None) -> SelectedKeys:
 def finds(search: str, texts: Iterable[str | None], terms: Iterable[str] = ()) -> bool:
     """Returns whether a search text matches a row of a table, ignoring case.
 
-    The search text must be a substring of one of the `texts`, or equal one of the `terms`. The terms are fixed words
-    such as "healthy", so a search for a service named "health" does not find every row.
+    The search text must be a substring of one of the `texts`, or equal one of the `terms`. The terms are status words
+    such as "healthy". They must match exactly, or a search for a service named "health" would find every healthy row.
     """
     wanted = search.lower()
     return wanted in "\n".join(filter(None, texts)).lower() or wanted in terms

@@ -1,7 +1,7 @@
 """Responses that are Server-Sent Events (https://html.spec.whatwg.org/multipage/server-sent-events.html).
 
-A watch's client that reads slowly gets its events later, from history. A client that reads nothing for a while is
-disconnected.
+If a client reads a watch too slowly, the events that it has missed are sent later, from the history of the keys. A
+client that reads nothing for a while is disconnected.
 """
 
 from __future__ import annotations
@@ -104,8 +104,8 @@ async def send_events(
     except RequestError as error:
         if not response.prepared:
             raise
-        # Send no `failed` event about staleness to a client that allows stale data. That client reconnects, and learns
-        # from the next response's header that the node is stale.
+        # If this node has become stale and the client allows stale data, end the stream without a `failed` event. The
+        # client then reconnects, and a header of the new response tells it that the node is stale.
         if not (isinstance(error, NotCurrent) and allows_stale(call.request)):
             await send_part(call, response, event("failed", problem_of(error)))
     await response.write_eof()

@@ -7,14 +7,14 @@ stops everything in order, so a gateway can't forget any of this. A gateway neve
 
 The host also sends clients away while the member is *stale*, that is, while its state may be out of date
 (`node/health/freshness.py`). A stale member is *behind* if it knows that the other members are making progress without
-it. On a member that is behind, waits, streams and connections end at once. On any other stale member, they end after
-the *stale wait*, the time for which the member holds requests in case it soon becomes current again. Single requests
-may still get that member's last state, marked as stale. Writes and linearizable reads fail on a stale member, unless
-their deadline is a `StaleWaitDeadline`.
+it. On a member that is behind, waits, streams and connections end at once. On any other stale member, they end after a
+grace period, the *stale wait*, because the member may soon be current again. Such a member may still answer single
+requests from its last known state, and marks those answers as stale. Writes and linearizable reads fail on a stale
+member, unless their deadline is a `StaleWaitDeadline`.
 
-A stale member may wrongly refuse a token, a password or a right. Over HTTP and gRPC, the host replaces such a refusal
-by an error that makes the client try another member (`access/stale_refusals.py`). A gateway with a protocol of its own
-must pass its errors to `retryable_if_stale` itself.
+A stale member may not know the newest tokens, passwords and rights, and so may wrongly refuse a client. Over HTTP and
+gRPC, the host replaces such a refusal by an error that makes the client try another member
+(`access/stale_refusals.py`). A gateway with a protocol of its own must pass its errors to `retryable_if_stale` itself.
 
 `coordinator serve --help` needs this module and must start quickly, so other modules are imported only for type checks.
 """
@@ -166,8 +166,9 @@ class Site(Protocol):
         host skips this if the caller asks for stale data, or if `own_reads` is set; with `own_reads`, the handler must
         await `node.read` itself.
 
-        With `*` as both method and path, the handler gets all requests to the site's address. `public` has the paths,
-        exactly as clients send them, for which `caller_of` is called with `public=True`.
+        With `*` as both method and path, the handler gets all requests to the site's address. `public` lists the paths
+        to which a caller without a login may send a body; see `caller_of`. They must be spelled exactly as clients send
+        them.
         """
         ...
 
@@ -221,7 +222,8 @@ class Site(Protocol):
         """Returns a context in which to run a long poll or a stream.
 
         The number of these contexts is limited, so that connections remain for other requests. The context raises
-        RequestError in its block when the caller's credentials become invalid, and it includes `until_stopped`.
+        RequestError in its block when the caller's credentials become invalid. Like `until_stopped`, it also interrupts
+        the block when the node stops.
 
         With `for_state`, the context also raises NotCurrent when the member is stale and its stale wait is over. If the
         caller asked for stale data, NotCurrent is raised as soon as the member becomes stale, and the caller may then
@@ -260,8 +262,8 @@ class Host(Background, Protocol):
     """The node's services for gateways. Each gateway's `setup` receives the host as its argument.
 
     Addresses and limits are passed as the names of the gateway's settings. An address setting must be declared with
-    `fields.address`, so that the node includes it in the security check that the setting `insecure` turns off. The
-    address uses TLS unless it is declared with `tls=False`. A limit on connections must be declared with
+    `fields.address`, so that the node can refuse to expose the address insecurely (unless the setting `insecure` allows
+    that). The address uses TLS unless it is declared with `tls=False`. A limit on connections must be declared with
     `descriptors=True`, so that the process has enough file descriptors. Clients are served as soon as the member has
     caught up with the cluster.
     """
@@ -329,8 +331,9 @@ class Host(Background, Protocol):
         credentials become invalid. A client that is not `known` after `client_greeting_ms` is disconnected, unless
         `log_in` is False.
 
-        When the node stops, connections are closed early, so that clients go to another node. If `drain` is given, they
-        are closed last instead, after `drain` was called with the seconds that are left to finish requests.
+        When the node stops, connections are closed early, so that clients go to another node. If `drain` is given, the
+        connections are closed last instead. The host first calls `drain` with the number of seconds that are left to
+        finish requests.
 
         A stale member closes new connections at once, and existing connections when its stale wait is over. With
         `last_state`, the member closes connections only if it is behind. The protocol must then mark or withhold the
@@ -389,9 +392,9 @@ class Host(Background, Protocol):
         `build` creates the services for each user, and `errors` translates the host's refusals to the protocol's
         errors.
 
-        Returns the services inside the wrappers through which clients call them. The wrappers identify the user of each
-        call. On a stale member, they end streams and waiting calls at once, or only after the stale wait if
-        `waits_while_stale` returns True for the call.
+        The host wraps each service, and returns the wrappers. A wrapper identifies the user of each call. On a stale
+        member, the wrappers end streams and waiting calls at once, or only after the stale wait if `waits_while_stale`
+        returns True for the call.
         """
         ...
 

@@ -1,7 +1,7 @@
 """Checks whether a key of a given kind may be moved, deleted or written. The checks raise Refused.
 
-The rules are in the table of `coordinator_common/subtrees/kinds.py`. This module also finds the user in whose name to
-write a key that acts with its author's rights, such as a webhook definition.
+The rules are in the table of `coordinator_common/subtrees/kinds.py`. Some keys, such as webhook definitions, make the
+cluster act with the rights of the key's author. This module also chooses the author for a copy of such a key.
 """
 
 from __future__ import annotations
@@ -95,8 +95,8 @@ def authored(store: Store, user: UserNode, put: Put, owner: str) -> tuple[str, P
         raise Refused(f"it acts for {owner}, who is no user here: add that user first")
     if account is not None and accounts.rights(owner).missing(put) is None:
         return owner, put
-    # Fall back to SYSTEM as the author. Such a key acts with no user's rights, unless it is a webhook that names its
-    # owner.
+    # The key can't be written in its owner's name, so use SYSTEM as the author. That gives the key no user's rights.
+    # Webhooks are the exception: they get the rights of the user in their field `owner`.
     if put.key.startswith(WEBHOOKS):
         fields = (parse_object(put.value) or {}) | {"owner": owner}
         return SYSTEM, msgspec.structs.replace(put, value=msgspec.json.encode(fields))

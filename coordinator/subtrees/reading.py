@@ -58,7 +58,10 @@ class Reader:
         self._size = 0
 
     def page(self, selector: Selector, start: bytes = b"", limit: int = 0) -> Page:
-        """Returns a page of a range's keys from `start` on, with the folders that sort into the same page."""
+        """Returns a page of a range's keys from `start` on.
+
+        The page also has an item for each folder (key prefix) with metadata, such as a sequence counter or an ACL.
+        """
         self._user.require(Range(selector))
         if selector.end is None:
             return Page([self._key(kv) for kv in self._range(selector, 1).kvs], b"")
@@ -80,8 +83,8 @@ class Reader:
             if self._size >= PAGE_SIZE_BYTES:
                 ends.append(kv.key)
                 break
-        # End the page at the first limit that was reached. Every non-empty folder before that point contains a key that
-        # was read, so no folder is missed.
+        # Keys, sequence counters and bytes each have a limit. End the page at the lowest key at which a limit was
+        # reached. No folder before that key is missed, because each non-empty one contains a key that was read.
         last = min(ends, default=None)
         sequences = dict(counters)
         for folder in {*sequences, *znodes}:
@@ -92,7 +95,10 @@ class Reader:
         return Page(items, b"" if last is None else last + b"\0")
 
     def keys(self, keys: Sequence[bytes]) -> Page:
-        """Returns a page of the given sorted keys, with the folders of parent znodes that currently have no key."""
+        """Returns a page of the given keys, which must be sorted.
+
+        If a parent znode of these keys currently has no key of its own, its metadata is added as a folder item.
+        """
         items: list[Item] = []
         seen: set[bytes] = set()
         for count, key in enumerate(keys):
@@ -131,8 +137,9 @@ class Reader:
     def _znode(self, kv: KeyValue) -> ZnodeDetails:
         znode = znode_of(kv)
         container = znode.ttl_ms == CONTAINER
-        # A container whose counter is set gets removed as soon as it has no children. So report the counter only in the
-        # container's folder, which is written together with the children.
+        # A container znode with a non-zero sequence counter is removed as soon as it has no children. A copy could thus
+        # vanish before its children are written. So report the counter only in the container's folder item, which is
+        # written together with the children.
         waits = container and self._store.has_children(kv.key, self._revision)
         return ZnodeDetails(
             acl=self._shown(znode.acl),

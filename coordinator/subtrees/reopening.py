@@ -1,7 +1,7 @@
-"""Reopens the ended session that gave a key its TTL, so that the key can be restored.
+"""Reopens ended sessions, so that keys with a TTL can be restored. A key's TTL is implemented by a session.
 
-The session gets its old id. So keys that were in one session stay together, and a repeated request opens no second
-session. If the key is not written after all, the leader ends the session again.
+A reopened session gets its old id. So keys that were in one session stay together, and a repeated request opens no
+second session. If the key is not written after all, the leader ends the session again.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def _reopen(store: Store, user: UserNode, id: int) -> None:
         return
     if user.rights.root and session.author not in ("", DELETED):
         user = store.acting_as(session.author).node
-    # Drop the metadata that only the cluster may set, which a session has if it was restored from a backup.
+    # A session that was restored from a backup has metadata that only the cluster may set. Leave that metadata out.
     metadata = tuple(each for each in session.metadata if not each[0].startswith(SYSTEM_PREFIX))
     opening = SessionOpen(id, session.ttl_ms, metadata=metadata)
     result = (await user.propose(opening, user.timing.deadline())).result

@@ -65,7 +65,8 @@ class Store:
     def leaves_new_acl(self, kv: KeyValue) -> bool:
         """Returns whether deleting a key would leave its ACL in place.
 
-        That happens if `setACL` created the key for an implied znode (a parent without a key) that still has children.
+        A parent znode can exist without a key of its own. `setACL` on such a znode creates a key to hold the ACL. If
+        that key is deleted while the znode has children, the znode keeps the ACL.
         """
         without_data = kv.znode and kv.znode.aversion and kv.znode.mzxid < kv.create_revision
         return bool(without_data) and self.has_children(kv.key, 0)
@@ -88,7 +89,8 @@ class Store:
     def reopenable(self, id: int) -> Session | None:
         """Returns an ended session that can be opened again, or None.
 
-        Such a session provided the TTL of keys, and ended less than one TTL ago because it had no keys left.
+        A session can be reopened if it served as the TTL of keys, and ended because it had no keys left. This is
+        possible for one TTL after its end.
         """
         if (ended := self.state.ended_ttl(id)) is None:
             return None
@@ -120,7 +122,10 @@ class Store:
         return self.path_of(key) is not None and self._is_contended(key)
 
     def is_queue(self, parent: bytes) -> bool:
-        """Returns whether `parent` is a native or etcd lock in use. A new key below it would block its contenders."""
+        """Returns whether the keys below `parent` are the queue of a native or etcd lock that is in use.
+
+        A new key there would count as a contender, and would block the contenders behind it.
+        """
         others = b"/system/", self.znode_prefix + b"/"
         return not (parent + b"/").startswith(others) and self._is_contended(parent)
 
@@ -151,6 +156,6 @@ class Store:
         return {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
 
     async def mount(self, user: UserNode) -> None:
-        """Mounts the znode tree, which otherwise the first ZooKeeper client triggers. Raises RequestError."""
+        """Mounts the znode tree, unless a ZooKeeper client has already caused that. Raises RequestError."""
         if not self.state.znodes.prefix and self.state.version >= RESTORING_VERSION:
             await mount(self._node, self._setting, user.timing.deadline())

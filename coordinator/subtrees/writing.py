@@ -55,7 +55,7 @@ from coordinator_common.printing import spell_key
 from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails
 
 VERSIONS_SEARCHED = 16
-"""How many changes of a znode are searched for the ACL password hashes that an imported file lacks."""
+"""An imported file may lack the password hashes of an ACL. This many versions of the znode are searched for them."""
 
 TEXT_LEFT_OUT = (
     "it is left out, as its policy, role or auth method has changed or is gone: use Consul's API"
@@ -91,7 +91,10 @@ class Change(Struct, frozen=True, gc=False):
 
     @property
     def exact(self) -> bool:
-        """Whether the change expects a revision, in which case it also replaces the key's session and flags."""
+        """Whether the change requires the key to be at a given revision.
+
+        Such a change also replaces the key's session and flags.
+        """
         return self.expected is not None
 
     @property
@@ -138,7 +141,7 @@ class Plan:
         self.revisions: list[int] = []
         """The revisions that `run` has written."""
         self._owned: dict[str, list[tuple[Compare, Put]]] = {}
-        """The puts to make in other users' names, by user, for keys that act with their author's rights."""
+        """The puts that must be made in another user's name, by user. Such keys act with their author's rights."""
         self._changes: list[Change] = []
         self._znodes: list[SavedZnode] = []
         self._folders: list[SavedFolder] = []
@@ -148,7 +151,7 @@ class Plan:
         self._closed: bytes | None = None
         """The last folder that was refused. Writes below it are refused too."""
         self._next_key = b""
-        """The key of the current change or, if that is a folder, of the next change that is not a folder."""
+        """The key of the change that is being planned. For a folder, it is the key of the next non-folder change."""
         self._acl_bytes = 0
         self._new_children: defaultdict[bytes, set[bytes]] = defaultdict(set)
         """The znodes that the plan creates, by their parent's key. Each advances its parent's sequence counter.
@@ -177,7 +180,10 @@ class Plan:
             self._refuse_deletes()
 
     def _refuse_deletes(self) -> None:
-        """Refuses all deletes, because their keys may hold the only copy of a value that could not be written."""
+        """Refuses all deletes of the plan, after one of its puts was refused.
+
+        A key that would be deleted may hold the only copy of the value that could not be written.
+        """
         kept = set()
         for place, outcome in enumerate(self.outcomes):
             if outcome is Outcome.DELETED:
@@ -267,8 +273,8 @@ class Plan:
     def _transactions(self) -> list[tuple[UserNode, Txn]]:
         """Returns the transactions to run, each with its author.
 
-        A transaction has a single author, so each other owner gets a separate transaction. In that case, the deletes
-        move to a final transaction.
+        A transaction has a single author. So if keys must be written in other users' names, each such user gets a
+        separate transaction. The deletes then run in a final transaction, after all keys are written.
         """
         user, compares, ops = self._user, tuple(self.compares), tuple(self.ops)
         owned = self._owned_puts()
@@ -294,7 +300,8 @@ class Plan:
     def _of_owner(self, owner: str, earlier: Sequence[Put]) -> tuple[UserNode, Txn]:
         """Returns the author and the transaction for the keys of another owner.
 
-        `earlier` has the znodes of the first transaction, which has already set the ACLs of their folders.
+        `earlier` lists the puts of znodes in the plan's first transaction. That transaction also sets the ACLs of the
+        folders that contain these znodes.
         """
         user, pairs = self._store.acting_as(owner).node, self._owned[owner]
         puts = [put for _, put in pairs]
@@ -428,7 +435,7 @@ class Plan:
         return None
 
     def _is_unchanged(self, now: KeyValue | None, wanted: _Content, owner: str) -> bool:
-        """Returns whether the key already has the wanted content and owner, and the user may know that."""
+        """Returns whether the key already has the wanted content and owner; False if the user may not read the key."""
         if now is None or (self._mode.blind and not self._may_read(now.key)):
             return False
         return self._keeps_owner(now, owner) and _content_of(now) == wanted
@@ -502,7 +509,8 @@ class Plan:
             return ""
         if item.details.author or origin is None or item.revision <= 0:
             return item.details.author
-        # The item was plain data at its origin, so it names no author. Use the user who last wrote the origin.
+        # Under its original key, the item did not act with anyone's rights, so it names no author. Use the user who
+        # last wrote the original key.
         self._user.require(Range(Selector(origin)))
         return self._store.author_at(origin, item.revision)
 
@@ -562,8 +570,8 @@ class Plan:
     ) -> tuple[Acl, ...] | None:
         """Returns the ACL to set, or None to leave the ACL as a plain put would.
 
-        An ACL is only widened by a change that expects a revision, and only if the user is root or the current ACL lets
-        everyone change it.
+        The new ACL may allow more than the current ACL only if the change expects a revision (`Change.exact`). In
+        addition, the user must be root, or the current ACL must let everyone change it.
         """
         present = () if entry is None else entry.znode.acl
         if (
@@ -700,7 +708,10 @@ def _revision_of(kv: KeyValue | None) -> int:
 
 
 def _without_lost_lock(change: Change, now: KeyValue | None) -> Change:
-    """Drops the item's session if writing it would retake a Consul lock, which its holder may have given up."""
+    """Removes the session from an item that was a held Consul lock, unless that session still holds the key.
+
+    Otherwise the write would acquire the lock again for a holder that may have released it.
+    """
     item = change.item
     is_lock = item.details.outlives_session or (item.details.lock_index != 0 and now is not None)
     still_held = now is not None and now.session == session_id(item.session)

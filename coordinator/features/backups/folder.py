@@ -1,7 +1,8 @@
 """The backup folder: names, writes and verifies backup files, and chooses which to keep. All functions block.
 
 A backup is a snapshot file named TIME-NODE-CLUSTER-rREVISION.snapshot. A node touches only files with its own name and
-cluster id. So nodes can share a folder, and an empty or restored cluster never removes an earlier cluster's backups.
+cluster id. So nodes can share a folder. A new or restored cluster has another id, so it never removes an earlier
+cluster's backups.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ class BackupFolder:
     def backups(self, now_s: float) -> list[Backup]:
         """Lists the backups, oldest first.
 
-        Backups that are dated in the future are left out, because they would be kept instead of new backups.
+        Backups that are dated in the future are left out. They would count as the newest, so that recent backups would
+        be deleted in their place.
         """
         found = []
         for match in filter(None, map(_NAME.fullmatch, self._disk.names())):
@@ -75,15 +77,19 @@ class BackupFolder:
         assert self._cluster
         self.discard()
         own = shutil.disk_usage(self._disk.folder)
-        # Recognise a shared disk by its size, because the subvolumes of one disk have different device numbers.
+        # Assume that both folders are on one disk if their file systems have the same size. Device numbers can't tell,
+        # because they differ between the subvolumes of one disk.
         shared = own.total == shutil.disk_usage(data_dir).total
-        # Skip the check on network file systems that report no size.
+        # Some network file systems report a size of 0. Their free space is not checked.
         if own.total and own.free < size_bytes + shared * reserve_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._disk.append(self._draft, b"")
 
     def add(self, content: bytes) -> None:
-        """Appends a chunk and syncs it at once, so that a sync of the journal never waits for a whole backup."""
+        """Appends a chunk to the backup file, and syncs it at once.
+
+        If unsynced chunks piled up, a sync of the node's journal could have to wait until all of them are written.
+        """
         self._disk.append(self._draft, content)
         self._disk.sync(self._draft)
 

@@ -45,7 +45,10 @@ def setup(host: Host) -> None:
 
 
 def next_slot_s(after_s: float, interval_s: int, place: int, members: int) -> float:
-    """Returns when a member's next backup is due. Members take turns, as a snapshot slows a member down."""
+    """Returns when a member's next backup is due.
+
+    The members' backups are spread evenly over the interval, because taking a snapshot slows a member down.
+    """
     return after_s + interval_s - (after_s - place * interval_s // members) % interval_s
 
 
@@ -124,7 +127,7 @@ class Schedule:
         if backups and (wait_s := self._due_s(status.newest_s) - clock.now_s()) > 0:
             return min(wait_s, LOOK_S)
         taken_s = clock.now_s()
-        # Catch up first, so that a member that is cut off does not save old data as a new backup.
+        # Catch up with the leader first. Otherwise a disconnected member would save old data as a new backup.
         if not await catch_up(self._node):
             return PAUSE_S_MIN
         backup = await self._write(folder, taken_s)
@@ -142,8 +145,8 @@ class Schedule:
 
     async def _write(self, folder: BackupFolder, taken_s: float) -> Backup:
         try:
-            # First test the folder with the size of the last snapshot, so that no new snapshot is taken for an unusable
-            # folder.
+            # Before taking a snapshot, check that the folder is writable and has room. The size of the previous
+            # snapshot serves as an estimate.
             await self._begin(folder, self._node.consensus_status.snapshot_size_bytes)
             async with self._node.save() as save:
                 await self._begin(folder, save.file.size)

@@ -1,4 +1,4 @@
-"""The endpoints for changes of configuration: history, differences, rollback, and rollouts to some programs first."""
+"""The endpoints for changes of configuration: history, differences, rollback, and gradual rollouts."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class HistoryQuery(Struct, kw_only=True):
 
 
 class ChangedKey(Struct, kw_only=True):
-    """A document or single value that was changed."""
+    """A key that was changed. It holds a configuration document or a single property."""
 
     key: str
     deleted: bool = False
@@ -197,8 +197,8 @@ class RolledBack(Struct, kw_only=True):
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
     """Restores an application, or one document, as it was at a revision, in one transaction.
 
-    A deleted document that belonged to a session is not restored. `If-Match` takes the `etag` that the `diff` route
-    returns for the same revision.
+    A deleted document that belonged to a session is not restored. To roll back only if nothing has changed since you
+    previewed the differences, send the `etag` from `GET /config/{application}/diff` in `If-Match`.
     """
     selector = _selector(query.application, body.key)
     for _ in range(ATTEMPTS_MAX):
@@ -241,10 +241,10 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
 
 
 class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A change of a rollout, which decides which programs get the next version of a document.
+    """A request to start or change a rollout. A rollout gives the next version of a document to some programs.
 
-    Without `value`, omitted fields keep their current values. With `value`, `percent` defaults to 0 and `labels` to no
-    labels, even if a rollout is in progress.
+    If the request has no `value`, omitted fields keep their current values. If it has a `value`, an omitted `percent`
+    means 0 and omitted `labels` mean no labels, even during a rollout.
     """
 
     key: DocumentKey
@@ -252,9 +252,9 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
         Annotated[
             str,
             Meta(
-                description="The text of the document's next version, which is required to start a rollout. During a "
-                "rollout, it replaces the next version, and resets `percent` and `labels` unless the request gives "
-                "them too."
+                description="The text of the document's next version. It is required to start a rollout. If it is "
+                "given during a rollout, it replaces the version that is being rolled out. In that case `percent` "
+                "and `labels` are reset, unless the request sets them too."
             ),
         ]
         | UnsetType
@@ -305,8 +305,9 @@ class RolloutReply(Struct, kw_only=True):
 async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
     """Starts, changes or ends a rollout, which gives the next version of a document to some programs first.
 
-    If the document has changed since the rollout began, and the next version lacks that change, setting `percent` to
-    100 fails with `DOCUMENT_CHANGED`. `If-Match` takes the document's `next.etag` from `GET /config/{application}`.
+    Setting `percent` to 100 replaces the document with its next version. This fails with `DOCUMENT_CHANGED` if it would
+    undo a change that was made to the document during the rollout. To detect concurrent changes, send the document's
+    `next.etag` from `GET /config/{application}` in `If-Match`.
     """
     place = _document_place(query.application, body.key)
     call.node.require(Put((body.key + NEXT).encode(), b""))

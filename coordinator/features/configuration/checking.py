@@ -51,7 +51,8 @@ async def check_document(call: HttpCall, query: CheckQuery, body: bytes) -> Revi
         return await _review(call, key, body)
     if (following := read_next(body)) is None:
         return Review(fault="this is no next version of a document")
-    # Report no line number, because the lines of the embedded document are not the lines of the key's value.
+    # The key's value wraps the document in a rollout record. Report no line number, because it would refer to the inner
+    # document and not to the text that the caller sent.
     return Review(fault=(await _review(call, key, following.document.encode())).fault)
 
 

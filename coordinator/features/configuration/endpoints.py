@@ -1,4 +1,4 @@
-"""The endpoints of the HTTP API for configuration. Documents are written as keys."""
+"""The endpoints of the HTTP API for configuration. To change a document, a client writes its key."""
 
 from __future__ import annotations
 
@@ -256,8 +256,8 @@ class Merged(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the most recently written key, among the application's own configuration "
-            "and the configuration that all applications share."
+            description="The revision of the most recently written configuration key. Both the application's own "
+            "keys and the keys that all applications share count."
         ),
     ]
     sources: Annotated[
@@ -291,7 +291,7 @@ async def read_merged(call: HttpCall, query: MergedQuery) -> Merged:
     return Merged(
         revision=found.revision,
         sources=sources,
-        # The job has already encoded these two fields as JSON.
+        # `jobs.merged` has already encoded these two fields as JSON.
         properties=cast(Any, Raw(properties)),
         settings=cast(Any, Raw(settings)),
     )

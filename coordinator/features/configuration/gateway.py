@@ -1,4 +1,4 @@
-"""Serves application settings over HTTP: in the HTTP API, and as Spring Cloud Config does."""
+"""Serves application configuration through the HTTP API and through a Spring Cloud Config compatible API."""
 
 from __future__ import annotations
 

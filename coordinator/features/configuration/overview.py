@@ -49,15 +49,15 @@ class ApplicationRow(Struct, kw_only=True):
     programs: Annotated[
         int | None,
         Meta(
-            description="The number of running programs whose version of the configuration is tracked, or null "
-            "if the caller may not read their reports."
+            description="The number of running programs for which the cluster tracks which configuration they have "
+            "loaded. It is null if the caller may not read the keys in which programs report this."
         ),
     ]
     faults: Annotated[
         int | None,
         Meta(
-            description="The number of programs that can't use the newest documents, or null if the caller may "
-            "not read their reports."
+            description="The number of programs that can't use the newest documents. It is null if the caller may "
+            "not read the keys in which programs report such faults."
         ),
     ]
     time: Annotated[str, Meta(description="The time of the last change.")] | UnsetType = UNSET

@@ -50,14 +50,17 @@ class RunningProgram(Struct, kw_only=True):
     current: Annotated[bool, Meta(description="Whether the program has loaded all changes so far.")]
     next: Annotated[
         tuple[str, ...],
-        Meta(description="The documents whose next versions the program uses during a rollout."),
+        Meta(
+            description="The documents for which the program uses the version that is being rolled out, instead "
+            "of the current version."
+        ),
     ]
     time: (
         Annotated[
             str,
             Meta(
-                description="When the program last reported its version or, for a Spring program, when the result of "
-                "its last refresh was recorded."
+                description="When the program last reported which configuration it has loaded. For a Spring program, "
+                "this is when the result of its last refresh was recorded."
             ),
         ]
         | UnsetType
@@ -69,7 +72,10 @@ class RunningProgram(Struct, kw_only=True):
 
 
 class RunningPrograms(Struct, kw_only=True):
-    """The programs that use `client.config` or ask for Spring refresh requests, sorted by instance name."""
+    """The running programs, sorted by instance name.
+
+    A program is listed if it uses `client.config`, or if it is a Spring program that has registered to be refreshed.
+    """
 
     programs: list[RunningProgram]
 
@@ -99,7 +105,7 @@ class Programs:
             with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
                 found.append(_reported(kv, now))
         if instances := refreshed_instances(call.caller.catalog, query.application):
-            # Spring programs don't get the next versions of a rollout.
+            # Spring programs take no part in rollouts, so compute their expected versions without the keys of rollouts.
             for name, kvs in keys.items():
                 now[name] = version_of(kv.mod_revision for kv in kvs if place_of(kv.key))
         for instance in instances:

@@ -24,9 +24,12 @@ from coordinator_common.configuration.sources import Request
 ResultT = TypeVar("ResultT")
 
 INLINE_STEPS_MAX = 6000
-"""The most steps that a job may take on the event loop. A job that needs more is begun again in a worker process."""
+"""How much work a job may do on the event loop, in the steps that the document parsers count.
+
+A job that needs more steps is restarted in a worker process.
+"""
 LIMIT_S = 30.0
-"""The CPU time limit of a job in a worker process. A job normally reaches the limits on parsing documents earlier."""
+"""The CPU time limit of a job in a worker process. The parsers' own limits normally stop a job earlier."""
 
 
 @dataclass(frozen=True)

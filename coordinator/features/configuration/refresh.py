@@ -1,11 +1,12 @@
 """Tells Spring programs that their configuration has changed: `POST /actuator/refresh`.
 
 An instance of a service gets these requests if its metadata has the entry `refresh`, whose value is the request's path.
-The leader sends requests to each such instance until it has accepted one for the current version. That includes a new
-instance, which may have read its configuration long before it registered.
+The leader sends requests to each such instance until the instance has accepted a request for the current configuration.
+A new instance is refreshed too, because it may have read its configuration long before it registered.
 
-A refresh makes Spring's Eureka client cancel its registration and register again. So a request and its record outlive
-the registration; otherwise each refresh would cause the next one.
+A refresh makes Spring's Eureka client cancel its registration and register again. If the instance then counted as new,
+each refresh would cause another. So when an instance deregisters, the request in progress continues, and the record of
+its last refresh is kept for a while.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ RETRY_S_MAX = 10.0
 PATIENCE_MAX = 6
 """The timeout of a refresh grows with each failed attempt, up to this multiple of `webhook_request_ms`."""
 KEEP_S = 120.0
-"""How long a record is kept after its instance has gone."""
+"""How long the record of an instance's last refresh is kept after the instance has deregistered."""
 CONCURRENT_MAX = 16
 DELETED_MAX = 1000
 """The number of deleted applications whose last change is remembered."""
@@ -241,9 +242,10 @@ class Refresher:
                     reason=str(error),
                 )
             return msgspec.structs.replace(record, error=str(error))
-        # Record the registration's revision, so that a later registration, which may come from another process, gets a
-        # request too. To avoid a loop, do that only once per version, and not if this request has itself made the
-        # program cancel its registration.
+        # If the instance registers again later, it may be a new process that needs a refresh too. To detect that,
+        # record the revision of the current registration. But a refresh can itself cause a new registration, which
+        # could lead to an endless loop. So record the revision only for the first refresh after a configuration change,
+        # and only if the registration did not change during the request.
         after = self._instance(service, id)
         lasted = after is not None and after.mod_revision == instance.mod_revision
         return Record(url, versions, revision, instance.mod_revision if changed and lasted else 0)

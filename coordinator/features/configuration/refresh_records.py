@@ -25,11 +25,14 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
     url: str = ""
     versions: dict[str, Version] = {}
-    """The loaded versions of the application's own and of the shared configuration, except those without keys."""
+    """The versions that the program has loaded, by application name.
+
+    The shared configuration counts as an application. An application that has no keys is left out.
+    """
     revision: int = 0
     """The revision of the store just before the request."""
     registration: int = 0
-    """The `mod_revision` of the instance, or 0 if the record also holds for later registrations."""
+    """The `mod_revision` of the instance when it was refreshed. 0 means that registering again causes no refresh."""
     error: str = ""
 
     def covers(self, instance: Instance, versions: Mapping[str, Version]) -> bool:

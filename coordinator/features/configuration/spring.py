@@ -109,8 +109,8 @@ class SpringGateway:
 async def _split(call: HttpCall, name: str, label: str | None) -> Asked:
     """Splits `APPLICATION-PROFILES` into its two parts, both of which may contain dashes. Raises RequestError.
 
-    The last dash is the separator, as in Spring's server, unless a profile with dashes fits the stored documents
-    better.
+    As in Spring's server, the name is normally split at its last dash. An earlier dash is used if the resulting
+    application and profile match the stored documents better.
     """
     dashes = [at for at, character in enumerate(name) if character == "-" and at][::-1]
     usual, *others = (Asked(name[:at], name[at + 1 :], label) for at in dashes[:SPLITS_MAX])

@@ -116,7 +116,10 @@ class Evidence:
     application: bool = False
     """Whether all the named applications have documents."""
     profile: bool = False
-    """Whether a document exists for one of the named profiles. If some profiles have dashes, only they count."""
+    """Whether a document exists for one of the named profiles.
+
+    If any of these profiles has a dash in its name, the profiles without a dash are ignored.
+    """
 
 
 @job
@@ -204,8 +207,9 @@ def file(entries: Entries, asked: Asked, path: str, raw: bool, resolve: bool) ->
 def _require_label(entries: Entries, asked: Asked) -> None:
     """Raises RequestError if the requested applications have no document with any of the requested labels.
 
-    Shared documents count only if the applications have no documents of their own. Otherwise, one shared document with
-    the label would keep every program from falling back to the label that has its settings.
+    Shared documents count only if the applications have no documents of their own. A Spring program tries its next
+    label only after an error. If a shared document were enough to avoid the error, the program would never reach the
+    label that has its own settings.
     """
     labels = {request.label for request in asked.requests}
     if DEFAULT_LABEL in labels:
@@ -232,7 +236,8 @@ def _find_file(entries: Entries, asked: Asked, path: str) -> bytes:
     """Returns the content of a file. Raises RequestError."""
     contents = dict(entries)
     for request in asked.requests:
-        # If a document is invalid, still serve the file, using only the requested profiles.
+        # Documents can activate further profiles. If a document is invalid, look for the file in the requested profiles
+        # only.
         with suppress(InvalidDocument):
             profiles = Documents(entries, request).profiles(request.profiles)
             request = replace(request, profiles=profiles)

@@ -3,15 +3,18 @@
 A document can have several *parts*, each with its own activation conditions. Three habits of Spring programs determine
 which sources an answer lists:
 
-- A refresh replaces sources by name, and never removes a source. So the names depend only on the request, not on which
-  documents and parts exist: a deleted document is still listed as an empty source, by every node and forever.
-- A program asks twice, first for the profile `default` and then for its own profiles. Of two sources with the same
-  name, it keeps the first. So a document's main source has only the parts that apply to every program. The values of
-  the other parts go into sources whose names differ between the two answers.
-- Only the program's own types say whether `codes[0]` belongs to a list or to a mapping. A list hides the `codes[1]` of
-  an earlier part, and a mapping doesn't. So the properties that were hidden by joining the parts go into an extra
-  source with lower precedence. That source has the same name in both answers, because Spring would place a source with
-  a new name above all sources of the first answer.
+- A refresh replaces sources by name, and never removes a source. To clear the values of a deleted document, the answer
+  must still list it, as an empty source. So the names of the sources depend only on the request, not on which documents
+  and parts exist.
+- A program asks twice: the *first answer* is for the profile `default`, and the *second answer* is for the program's
+  own profiles. If both answers have a source with the same name, the program keeps the first. So a document's main
+  source has only the parts that apply to every program. The values of the other parts go into sources whose names
+  differ between the two answers.
+- Only the program knows whether `codes[0]` belongs to a list or to a mapping. If it is a list, it replaces the whole
+  list of an earlier part, including `codes[1]`. If it is a mapping, the earlier `codes[1]` must survive. So such
+  properties, which are dropped when the parts are joined, go into an extra source with lower precedence. That source
+  has the same name in both answers, because Spring would place a source with a new name above all sources of the first
+  answer.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ from coordinator_common.configuration.values import Leaf
 ALWAYS_LISTED = "kubernetes"
 """The cloud platform whose sources are listed in every answer for a Spring program.
 
-Any other platform is listed only while a part of a document names it, to keep the answers small.
+To keep the answers small, any other platform is listed only if an activation condition names it.
 """
 
 
@@ -74,8 +77,9 @@ def property_sources(
     """Yields the sources of an answer, the one with the highest precedence first. Raises InvalidDocument.
 
     `for_spring` means that the client is a Spring program. Only that program knows its cloud platform, so the sources
-    carry activation conditions for it to check. `with_label` puts the label into the names of the sources. Without the
-    label in the names, a program that falls back to another label replaces all its sources.
+    carry activation conditions for it to check. `with_label` puts the label into the names of the sources. Otherwise
+    the names are the same for all labels, so that the new sources replace the old sources when a program falls back to
+    another label.
     """
     first_answer = tuple(requested) == (DEFAULT_PROFILE,)
     # Every Spring program gets the first answer, whatever its profiles are. Profile groups and

@@ -40,8 +40,8 @@ class Recorder:
             await asyncio.sleep(PERIOD_S)
             now = self._catalog.defined_at, self._node.state.last_change_of(CURSOR)
             if self._catalog.ready and now != done:
-                # If the write fails for lack of a majority or of space, the dead service is reported from memory until
-                # a retry succeeds.
+                # The write fails if the cluster has no majority or no space. It is then retried in the next period.
+                # Until it succeeds, this node reports the dead service from memory.
                 with contextlib.suppress(RequestError):
                     while self._catalog.dead_records().next_write() is not None:
                         await self._write(self._node.timing.deadline())

@@ -19,8 +19,8 @@ def setup(host: Host) -> None:
     async def list_findings(call: HttpCall) -> Diagnosis:
         """Returns the problems of the cluster and what to do about them, as `coordctl doctor` does.
 
-        The route works even if the cluster has no leader. The node that replies asks the other members, and connects to
-        their advertised addresses.
+        The route works even if the cluster has no leader. The node that handles the request asks the other members for
+        their status. It also tests whether it can connect to the addresses that they advertise to clients.
         """
         cluster = await call.node.examine(EXAMINE_S)
         cluster.foreign_keys = await call.caller.catalog.foreign_keys()

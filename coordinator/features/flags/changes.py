@@ -27,8 +27,9 @@ async def change_flag(
     try:
         outcome = await node.propose(Write(Txn((unchanged,), (put,))), deadline)
     except RequestError as error:
-        # A cluster over its space quota lets a flag be switched off only if the compared revision is current. So check
-        # whether the real cause of the refusal is a concurrent change.
+        # A cluster that is over its space quota still accepts a write that switches a flag off, but only if the flag
+        # has not changed since it was read. A concurrent change therefore shows up as SPACE_QUOTA. Read the flag again
+        # to detect that case.
         if error.reason == "SPACE_QUOTA":
             await node.read(local=False, min_revision=0, deadline=deadline)
             if node.state.get(key) != stored.kv:

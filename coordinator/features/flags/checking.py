@@ -28,8 +28,8 @@ class FlagReview(Review, kw_only=True):
         Annotated[
             list[Group],
             Meta(
-                description="The groups of users that the targeting rule forms, with the variants that each group "
-                "would get while the flag is enabled."
+                description="The groups into which the targeting rule divides users. Each group lists the variants "
+                "that its users would get while the flag is enabled."
             ),
         ]
         | UnsetType

@@ -153,9 +153,9 @@ class FlagsQuery(Struct, kw_only=True):
             float,
             Meta(
                 ge=0,
-                description="Return only flags that can probably be deleted. Such a flag has been unchanged for this "
-                "many days, and was not evaluated in that time, has the same value for all users, or has no valid "
-                "definition.",
+                description="Return only flags that can probably be deleted. Such a flag has not changed for this "
+                "many days. In addition, it was not evaluated in that time, or it has the same value for all users, "
+                "or it has no valid definition.",
             ),
         ]
         | None
@@ -265,8 +265,8 @@ class FlagDetails(FlagSummary, kw_only=True):
         Annotated[
             list[Group],
             Meta(
-                description="The groups of users that the targeting rule forms, with the variants that each group "
-                "gets while the flag is enabled."
+                description="The groups into which the targeting rule divides users. Each group lists the variants "
+                "that its users get while the flag is enabled."
             ),
         ]
         | UnsetType
@@ -307,7 +307,8 @@ class MetricsReply(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="Why the metrics stopped the rollout. The field is missing if they crossed no gate."
+                description="Why the metrics stopped the rollout. The field is missing if all metrics are within the "
+                "rollout's limits."
             ),
         ]
         | UnsetType
@@ -350,7 +351,8 @@ class ImportedFlags(Struct, kw_only=True):
         Annotated[
             dict[str, str],
             Meta(
-                description="Maps each imported flag whose rollout schedule is stopped to the reason."
+                description="The imported flags whose rollout schedules are stopped, each with the reason why its "
+                "schedule was stopped."
             ),
         ]
         | UnsetType
@@ -359,8 +361,8 @@ class ImportedFlags(Struct, kw_only=True):
         Annotated[
             dict[str, str],
             Meta(
-                description="For each flag that the import turned off for some users, a summary of which users "
-                "now get which variant."
+                description="The flags that the import turned off for some users who had them on. Each has a summary "
+                "of which users now get which variant."
             ),
         ]
         | UnsetType
@@ -456,7 +458,10 @@ class FlagApi:
         return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
 
     async def explain_flag(self, call: HttpCall, query: FlagPath, body: Context) -> Explanation:
-        """Returns the value of a flag for a user, with the reason. This does not count as a use of the flag."""
+        """Returns the value of a flag for a user, with the reason.
+
+        The request does not change the time at which the flag was last evaluated.
+        """
         await call.read(only_reads=True)
         stored = await self._find(call, query.key)
         flag, user = stored.flag, user_id(body.user)
@@ -495,7 +500,8 @@ class FlagApi:
         """Creates a feature flag, or replaces its definition.
 
         A flag that is switched off stays off. A stopped rollout schedule restarts only if the new definition changes
-        the schedule. The reply has the field `gets` if the new definition turns the flag off for some users.
+        the schedule. If the new definition turns the flag off for some users, the reply's field `gets` says who now
+        gets which variant.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         reply: Reply[Written] | None
@@ -507,7 +513,7 @@ class FlagApi:
             if _readable(call, key):
                 reply = await replace_key(call, key, before[query.key], kept.value)
             else:
-                # A condition on a key needs the right to read that key.
+                # Write without compare-and-swap, because a comparison needs the right to read the key.
                 reply = await write_key(call, Replace(name=key), kept.value)
             if reply is not None:
                 break
@@ -629,13 +635,13 @@ class FlagApi:
         except Fault as fault:
             raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
         if kept.stopped and not _readable(call, kv.key):
-            # Hide the reason from a caller who may not read the flag, because it may name a service or a metric of the
-            # flag's gates.
+            # The caller may not read the flag, so hide why the schedule was stopped. The reason could reveal a service
+            # or metric that the flag's definition names.
             return kept._replace(stopped="stopped earlier")
         return kept
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
-        """Returns why the nodes will remove the rollout steps that were just written.
+        """Returns why the rollout steps that were just written will be removed again; see `FlagReader.overruled`.
 
         Returns an empty string if the steps stay, or if the caller may not read the flag's earlier versions.
         """
@@ -686,9 +692,13 @@ class FlagApi:
         return read_time(kv.value)
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
-        """Returns whether a flag is unchanged since `before_s`, and is unused since then, constant or invalid."""
+        """Returns whether a flag can probably be deleted.
+
+        The flag must be unchanged since `before_s`. It must also be constant, invalid, or unused since that time.
+        """
         stamp, node = stored.kv.stamp, self._node
-        # The timestamp may come from a clock that was ahead, so also use the age that this node has measured.
+        # The write's timestamp may come from a clock that was ahead. So also derive the time of the write from how long
+        # this node has known the revision, and use the earlier of the two times.
         latest_ms = node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)
         if stamp is None or min(stamp.time_ms, latest_ms) / 1000 > before_s:
             return False
@@ -760,8 +770,8 @@ class FlagApi:
                 for put, kv in zip(puts, before.values(), strict=True)
                 if _readable(call, put.key)
             ]
-            # The conditions don't count towards the size limit. They are smaller than the puts, which may fill only
-            # half of a frame between members.
+            # Check only the size of the puts. They may fill at most half of a message between members, and the
+            # comparisons are smaller than the puts, so both fit.
             check_size(call.node.limits, (), puts)
             txn = Txn(tuple(unchanged), tuple(keeping_session(call.node, put) for put in puts))
             if (revision := await run(call.node, txn)) is not None:
@@ -790,8 +800,8 @@ class FlagApi:
             return found.count
 
         def held() -> int:
-            # A user's share counts all flags that the user may write. Flags are not counted by their last author,
-            # because the nodes also write flags when they advance rollouts.
+            # Every flag that the user may write counts towards the user's fair share. A flag's last author would not
+            # show whose flag it is, because the nodes also write flags when they advance rollouts.
             return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
 
         new = 0

@@ -9,7 +9,7 @@ from coordinator_common.flags.flagd import read_flagd
 
 INVALID_FLAG = "INVALID_FLAG"
 LIMIT_S = 30.0
-"""The CPU time limit of a job. A job normally reaches the limits on parsing a file much earlier."""
+"""The CPU time limit of a job. The parser's own limits normally stop a job much earlier."""
 
 
 def invalid_flag(fault: Fault) -> RequestError:

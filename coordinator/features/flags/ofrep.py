@@ -68,7 +68,7 @@ EVENTS = f"{ROOT}/events"
 READ_S = 0.5
 """How long an evaluation waits for a linearizable read, before it falls back to this node's own state."""
 TICKET_S = 3600
-"""A ticket for the stream of events is valid for one to two of these periods."""
+"""A ticket, which authenticates a client's event stream, is valid for between once and twice this time."""
 INACTIVITY_S = 120
 """Clients are told to close their event stream once their web page has been in the background for this long."""
 
@@ -269,8 +269,8 @@ class OfrepGateway:
     async def _catch_up(self, call: HttpCall, seen: str = "") -> None:
         """Waits until this node has all committed changes, so that a user who changes nodes sees no old value.
 
-        Without a majority, this returns anyway, because an old value is better than no value. `seen` is the revision in
-        the last event that the client received.
+        If the cluster has no majority, the method returns without an error, because an old value is better than no
+        value. `seen` is the revision in the last event that the client received.
         """
         if self._node.freshness.problem:
             return
@@ -308,9 +308,10 @@ class OfrepGateway:
     # --- events -----------------------------------------------------------------------------------
 
     def _ticket(self, user: str) -> str:
-        """Returns a query string with a ticket for the event stream, as a browser's EventSource can't send headers.
+        """Returns a query string with a ticket, which authenticates a user's request for the event stream.
 
-        The ticket stays the same for a while, as the clients connect again when it changes.
+        The ticket is in the URL because a browser's EventSource can't send headers. Clients reconnect whenever that URL
+        changes, so the ticket changes only once per `TICKET_S`.
         """
         accounts = self._node.state.accounts
         if not accounts.enabled:

@@ -43,7 +43,7 @@ class StoredFlag:
     flag: Flag | None
     """The newest valid definition, or None if there is none."""
     fault: str
-    """Why the current definition is invalid, in which case `flag` may be an earlier one; empty if it is valid."""
+    """Why the current definition is invalid; empty if it is valid. If it is invalid, `flag` may hold an older one."""
 
 
 def key_of(name: str) -> bytes:
@@ -87,7 +87,7 @@ class FlagReader:
     async def _keys(
         self, node: UserNode, slicer: TimeSlicer, start_after: bytes, limit: int
     ) -> list[KeyValue]:
-        """Returns the flags' keys at one revision, so that no transaction is seen in part.
+        """Returns the flags' keys at one revision, so that the result never shows only a part of a transaction.
 
         If that revision is compacted during the call, the remaining keys are read at the current revision.
         """
@@ -167,7 +167,7 @@ class FlagReader:
                         return read_flag(name_of(kv.key), before.value)
 
     async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
-        """Checks a flag's history for a stop of the rollout's schedule that the write at `revision` has ignored.
+        """Checks whether the write at `revision` has scheduled steps, although the rollout was stopped or lowered.
 
         Returns the stopped rollout to write instead, or None if the written rollout may keep its scheduled steps.
         """

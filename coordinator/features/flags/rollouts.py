@@ -4,9 +4,9 @@ The runner takes a rollout's next step when that is due, and ends a rollout when
 the rollout's gates (its limits). It also removes the remaining steps of a rollout that was lowered or stopped, because
 a client that writes a flag's key directly may have left those steps in place.
 
-Every node has all the necessary data, and a change only takes effect if the flag has not changed meanwhile. So no node
-has to own a flag, and nothing is delayed when a node fails: the leader acts at once, and the others soon afterwards if
-it has not.
+The runner runs on every node, so a rollout continues when a node fails. The leader makes a due change at once. The
+other nodes make it soon afterwards if the leader has not. No change is made twice, because a write succeeds only if the
+flag is unchanged since it was read.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from coordinator_common.flags.rollouts import (
 from coordinator_common.flags.table import name_of
 
 OTHERS_S = 0.4
-"""How long other nodes leave a due change of a rollout to the leader, before they make it themselves."""
+"""When a rollout is due for a change, followers wait this long for the leader before they make the change."""
 WRITE_S = 5.0
 WRITES_MAX = 32
 """The maximum number of concurrent writes."""
@@ -128,7 +128,8 @@ class RolloutRunner:
     async def _overruled(self, stored: StoredFlag, slicer: TimeSlicer) -> Rollout | None:
         """Returns the rollout without its steps if they must be removed, and None otherwise.
 
-        The key's history is not read if the change follows a known version and does not lower the percentage.
+        Deciding this normally needs the key's history. The history is skipped if the runner has already checked the
+        previous version, and the new version does not lower the percentage.
         """
         rollout = None if stored.flag is None else stored.flag.definition.rollout
         if rollout is None or not rollout.steps or stored.fault:
@@ -187,8 +188,8 @@ class RolloutRunner:
 
     def _check_later(self, name: str, delay_s: float) -> None:
         self._cancel_timer(name)
-        # Check more often just after the node's start, because other members may still report that the flag is older
-        # than this node assumes.
+        # A node that has just started may underestimate how long ago the flag was written, until other members tell it.
+        # The next step may then be due earlier than calculated, so check more often at first.
         longest_s = min(1 + self._node.uptime_s / 4, CHECK_S)
         self._timers[name] = self._loop.call_later(min(delay_s, longest_s), self._check, name)
 

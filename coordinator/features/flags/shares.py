@@ -47,9 +47,9 @@ class Group(Struct, kw_only=True):
         Annotated[
             list[Share],
             Meta(
-                description="How the group's users are divided among the variants, assuming that each user has an id "
-                "and any attribute that the rule splits by. The field is missing if the division depends on the "
-                "users' attributes."
+                description="The percentage of the group's users that gets each variant. The calculation assumes "
+                "that every user has an id, and has any attribute that the rule hashes to split users. The field is "
+                "missing if the percentages depend on the values of users' attributes."
             ),
         ]
         | UnsetType
@@ -138,7 +138,8 @@ class _Tally:
     def _add(self, rule: Any, low: float, high: float, weight: float | None) -> None:
         """Adds the variants that `rule` gives to the users whose hashes are between `low` and `high`.
 
-        If a split by a different hash has selected only some of these users, `weight` is their fraction.
+        An enclosing `fractional` may hash a custom value instead of the user's id. Then only some of the users in this
+        range reach `rule`, and `weight` is the fraction that does.
         """
         when, rule = next(_branches(self._flag, rule))
         if when is not UNSET:

@@ -65,8 +65,8 @@ class UseRecorder:
                 known[name] = kv.value
         value = use.write_time(now_s)
         puts = [Put(key_of_use(name), value) for name in use.outdated(names, known, now_s)]
-        # Delete the records of deleted flags, including records that programs wrote. They count toward no user's fair
-        # share, so they must not pile up.
+        # Delete the records of deleted flags, including records that programs wrote. These records are not charged to
+        # any user, so no per-user limit keeps them from piling up.
         deletes = [DeleteRange(Selector(key)) for key in await self._orphans()]
         if not puts and not deletes:
             return

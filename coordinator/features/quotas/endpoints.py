@@ -99,8 +99,8 @@ class UserUsage(Struct, kw_only=True):
     space_bytes: Annotated[
         int,
         Meta(
-            description="The bytes that the user's keys and sessions take in the state, including the results "
-            "that are stored for retried writes."
+            description="The storage that the user's keys and sessions take, in bytes. It includes the results of "
+            "recent writes, which the cluster keeps in order to answer retries."
         ),
     ]
     watches: Annotated[

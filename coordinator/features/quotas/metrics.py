@@ -15,7 +15,10 @@ _LABELS = ["kind", "name", "resource"]
 
 
 class QuotaMetrics(Collector):
-    """Collects the metrics. It names no user without a quota, as anyone who reaches a node may read its metrics."""
+    """Collects the metrics about quotas.
+
+    Anyone who reaches a node may read its metrics, so they reveal only the names of users who have a quota.
+    """
 
     def __init__(self, node: UserNode) -> None:
         """`node` must have the rights of the system user."""
@@ -25,13 +28,14 @@ class QuotaMetrics(Collector):
         """Yields all metrics."""
         limits = GaugeMetricFamily(
             "coordinator_quota_limit",
-            "The limits of quotas, by `kind` (`prefix` or `user`), `name` and `resource`.",
+            "The limits of each quota. `kind` is `prefix` or `user`, `name` is that prefix or user, and `resource` "
+            "says what is limited, such as `keys`.",
             labels=_LABELS,
         )
         used = GaugeMetricFamily(
             "coordinator_quota_used",
-            "The amount of each quota that is in use, by `kind`, `name` and `resource`. There is no series for "
-            "`writes_per_s`.",
+            "The amount of each quota that is in use, with the same labels as `coordinator_quota_limit`. There is no "
+            "series for the resource `writes_per_s`.",
             labels=_LABELS,
         )
         for quota in self._quotas.visible():

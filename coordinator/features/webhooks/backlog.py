@@ -1,4 +1,4 @@
-"""Divides the changes that wait for a webhook's target into requests of a size that the target accepts.
+"""Divides a webhook's undelivered changes into requests that are small enough for its target (the HTTP server).
 
 A request contains either whole revisions, or a part of a single revision.
 """
@@ -21,7 +21,10 @@ COMBINED_BYTES_MAX = 64 * KIB
 SMALL_BYTES = 4 * KIB
 """A body up to this size is unlikely to fail because of its size."""
 GROW_AFTER = 16
-"""A lowered size limit doubles after the target has quickly accepted this many requests of over half the limit."""
+"""After the size limit was lowered, it doubles again once the target has accepted this many requests.
+
+A request counts only if it was answered quickly, and was larger than half of the current limit.
+"""
 
 
 def changes_in(batches: Iterable[MatchedBatch]) -> Iterator[Change]:
@@ -55,7 +58,7 @@ class Backlog:
         return bool(self._changes) and self._changes[-1].batch.revision >= revision
 
     def repeat(self) -> Request | None:
-        """Rebuilds the request that was under way when the progress was saved; returns None if that is impossible.
+        """Rebuilds the last request from the saved `Progress`, to send it again. Returns None if that is impossible.
 
         The changes up to `Progress.attempted` must have been added.
         """
@@ -69,11 +72,12 @@ class Backlog:
             return None
         request = self._request(plan.count, plan.change_bytes_max, plan.offset)
         if request.id != plan.id:
-            # The webhook selects other keys now, so the offset does not tell which changes were delivered.
+            # The rebuilt request differs, because the webhook now selects other keys. So `plan.offset` no longer says
+            # which changes were delivered.
             return None
         self._drop(plan.offset)
-        # If an operator has lowered the size limit, don't repeat the oversized request, so that the new limit applies
-        # to a request that keeps failing.
+        # An operator may have lowered the size limit because this request keeps failing. If the request exceeds the new
+        # limit, don't repeat it, so that the caller builds a smaller request.
         lowered = self._size_max < min(plan.change_bytes_max, len(request.body))
         return None if lowered else request
 
@@ -99,14 +103,15 @@ class Backlog:
             # that may be just an outage.
             due = False
         elif refusal.timed_out:
-            # The target may have processed the request, so first repeat it unchanged, which lets the target detect the
-            # duplicate by its id.
+            # The target may have processed the request despite the timeout. Repeat it unchanged before shrinking it, so
+            # that the target can recognise the duplicate by its id.
             due = times >= (2 if combined or size > SMALL_BYTES else 5)
         else:
             due = size > SMALL_BYTES and times >= (2 if refusal.dropped else 5)
         if not due:
             return None
-        # Without status 413, it takes several failed attempts to trigger a reduction, so reduce the size by more.
+        # After status 413, halve the size. Other failures must occur several times before each reduction, so divide by
+        # four to reach an acceptable size sooner.
         limit = size // (2 if refusal.too_large else 4)
         if plan.count == 1:
             found = self._request(1, limit)

@@ -1,7 +1,7 @@
 """The keys that store webhooks: each webhook's definition (which changes go to which URL) and its progress.
 
-Normally members write these keys. If a client writes such a key itself, the webhook counts as that client's, so that
-nobody can use another user's rights.
+Normally the nodes write these keys. If a client writes a definition directly, its user becomes the webhook's owner,
+whichever owner the definition names. Otherwise the client could read keys with another user's rights.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ from coordinator_common.webhook_keys import (
 ROOT = WEBHOOKS
 """The prefix of the webhooks' own keys.
 
-Changes of these keys are never delivered, because they contain secrets, and each delivery causes more of them.
+Changes of these keys are never delivered. The keys contain secrets. Also, each delivery writes a progress key, which
+would trigger another delivery.
 """
 # "0" is the character after "/".
 ALL_DEFINITIONS = Selector(DEFINITIONS, DEFINITIONS[:-1] + b"0")
@@ -86,7 +87,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """Why the last request failed; empty if it succeeded."""
     failing_since_ms: TimeMs = 0
     retry_ms: TimeMs = 0
-    """The target has asked for no request before this time."""
+    """The earliest time for the next request, as the target has asked with `Retry-After`."""
     retry_of: int = 0
     """The value of `Webhook.changed` when `retry_ms` was set. The wait ends as soon as the webhook is changed."""
     deliveries: Annotated[tuple[Sent, ...], msgspec.Meta(max_length=DELIVERIES_MAX)] = ()
@@ -102,7 +103,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.deliveries[0].revision if self.deliveries and self.deliveries[0].error else 0
 
     def retry_ms_of(self, webhook: Webhook) -> int:
-        """Returns the time before which no request may be sent, or 0 if the target has asked for no delay."""
+        """Returns the time before which no request may be sent, or 0 if no `Retry-After` is in effect."""
         return self.retry_ms if self.retry_of == webhook.changed else 0
 
 
@@ -124,7 +125,7 @@ class Webhook(msgspec.Struct, frozen=True):
 
     @property
     def slot(self) -> int:
-        """The node that holds this slot delivers the webhook."""
+        """The webhook's slot. Work is divided among the nodes by slot, and the slot's node delivers the webhook."""
         return slot_of("webhooks", self.id)
 
     def having(self, **changes: object) -> Put:

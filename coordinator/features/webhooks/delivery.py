@@ -1,7 +1,7 @@
 """Delivers one webhook: reads changes with its owner's rights, and sends them in order, retrying after failures.
 
-Before a request is sent, its `Plan`, which says which changes the request contains, is saved with the progress.
-Whichever node continues the delivery therefore repeats at most that request, with the same body and the same id.
+Before a request is sent, its `Plan` is saved in the webhook's `Progress` record. The plan says which changes the
+request contains. If another node takes over the delivery, it repeats at most that request, with the same body and id.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from coordinator.work.steps import TimeSlicer
 SAVE_S = 1.0
 """How long the result of a request may remain unsaved."""
 GATHER_S = 0.05
-"""The minimum time between requests of a webhook without a backlog. It limits how often plans are written."""
+"""The minimum time between requests, unless changes are already waiting. Each request costs a write of its plan."""
 IDLE_S = 5.0
 """How often an idle webhook checks whether its progress should be saved."""
 RETRY_S = 1.0
@@ -171,8 +171,8 @@ class Delivery:
         if self._saved.request == request.plan:
             self._failed_saves = 0
             return True
-        # An alarm or a quota may block this write for a long time. After `SAVE_ATTEMPTS` failures, send the request
-        # anyway, because delivering the changes matters more than a stable request id.
+        # An alarm or a quota may keep the plan from being saved for a long time. After `SAVE_ATTEMPTS` failures, send
+        # the request anyway. The risk is that a node which takes over repeats the changes with another request id.
         self._failed_saves += 1
         if self._failed_saves == SAVE_ATTEMPTS:
             log.warning(
@@ -200,7 +200,8 @@ class Delivery:
             return refusal
         self._metrics.accepted.observe(perf_counter() - began)
         self._metrics.failing[self.webhook.id] = False
-        # Keep the plan if the request completed no revision, because only the plan says which changes were delivered.
+        # If the request ended in the middle of a revision, keep its plan. Only the plan says how much of that revision
+        # has been delivered.
         plan = request.plan if request.revision == self._progress.revision else None
         self._progress = Progress(
             request.revision, waiting=True, deliveries=self._with(sent), request=plan
@@ -274,7 +275,8 @@ class Delivery:
             self._metrics.failing[self.webhook.id] = False
             self._progress = Progress(feed.seen, deliveries=self._progress.deliveries)
             await self._store()
-        # Don't save after every change of unrelated keys, but only when compaction is approaching the saved revision.
+        # Changes of unrelated keys also advance the revision, but saving each would cost a write. Save only when the
+        # saved revision is in the older half of the history, before compaction can remove it.
         elif self._saved.revision < (state.compacted_revision + state.revision) // 2:
             self._progress = replace(self._progress, revision=feed.seen)
             await self._store()

@@ -137,7 +137,10 @@ class WebhookManager:
         raise _busy(_CHANGED)
 
     async def change(self, client: Client, id: str, paused: bool | None, url: str | None) -> Report:
-        """Sets `paused` and `url` unless they are None. Every call also ends a wait for the target's `Retry-After`."""
+        """Sets `paused` and `url` unless they are None.
+
+        If the webhook is waiting because its target sent `Retry-After`, any call of this method ends the wait.
+        """
         await _read(client)
         if url is not None:
             self._find(client, id)

@@ -44,7 +44,7 @@ class Request(NamedTuple):
 
 @dataclass
 class Change:
-    """A change, and its place among the changes of its revision that the webhook delivers."""
+    """A change of a key, with its position in its revision. Only changes that the webhook delivers are counted."""
 
     batch: MatchedBatch
     event: Event
@@ -65,7 +65,7 @@ class Change:
 
 
 def encode_event(last: Change, changes: list[msgspec.Raw]) -> msgspec.Raw:
-    """Returns an item of `Body.events` with encoded changes of one revision, which end with `last`."""
+    """Returns an item of `Body.events` for the encoded `changes` of one revision. `last` is the last of them."""
     author, time = signature(last.batch.stamp)
     event = RevisionChanges(
         revision=last.batch.revision,

@@ -1,8 +1,8 @@
 """Delivers the webhooks that are assigned to this node.
 
-Like health checks, webhooks are divided into slots, and each slot is assigned to one node. Progress is written in a
-transaction that requires the slot's key to be unchanged. So a node that has lost a slot without knowing it can't move a
-webhook's progress back.
+Like health checks, webhooks are divided into slots, and each slot is assigned to one node. A node may lose a slot
+without knowing it, and must then not overwrite the delivery progress that the slot's new node has saved. So progress is
+saved in a transaction that fails if the key with the slot's assignment has changed.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class WebhookRunner:
         """Cancelled deliveries that still save their progress."""
 
     def register(self, background: Background) -> None:
-        """Registers the tasks. When the node stops, it saves the progress, and then lets other nodes take over."""
+        """Registers the tasks. A stopping node saves each webhook's progress before other nodes take over."""
         background.task("webhooks: hold slots", self._assignment.run)
         background.on_stop(self._end_deliveries)
         background.task("webhooks: follow definitions", self._follow)
@@ -161,7 +161,10 @@ class WebhookRunner:
         return await self._write(webhook, exists, put)
 
     async def _pause(self, webhook: Webhook) -> bool:
-        """Pauses a webhook after status 410, unless the webhook was changed and so may have another target by now."""
+        """Pauses a webhook whose target answered with status 410.
+
+        Does nothing if the webhook has changed meanwhile, because it may have another target now.
+        """
         log.warning("the target of a webhook answered 410, which pauses it", webhook=webhook.id)
         put = webhook.having(paused=True, gone=True)
         return await self._write(webhook, unchanged(put.key, webhook.changed), put)

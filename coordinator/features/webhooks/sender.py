@@ -57,7 +57,7 @@ class NotDelivered(Exception):
         """The pause that the target asked for, which may be infinite."""
         self.too_large = status == 413
         self.timed_out = timed_out or status in (408, 504)
-        """Whether the target was reached, but took too long for this node or for a proxy."""
+        """Whether the request was sent but timed out, either on this node or as reported by status 408 or 504."""
         self.dropped = dropped
         """Whether the target was reached, but ended the connection without an answer."""
 
@@ -73,7 +73,7 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
     if value.isascii() and value.isdigit():
         return float(value)
     until = _read_date(value)
-    # Measure the delay by the target's own clock, which may differ from ours.
+    # `Retry-After` is a date by the target's clock, which may differ from ours. So compare it with the `Date` header.
     now = _read_date(headers.get("Date", "")) or time.time()
     return 0.0 if until is None else max(until - now, 0.0)
 
