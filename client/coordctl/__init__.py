@@ -36,8 +36,8 @@ def main() -> None:
         from coordctl.commands import root
         from coordctl.options import StandardError
 
-        # Import the requested command here too. If the word that looks like a command is really an option's value, the
-        # right command is imported later.
+        # Import the requested command here too. It is taken to be the first argument that matches a command's name. If
+        # that argument is really an option's value, the right command is imported later.
         root.commands.get(next((word for word in sys.argv[1:] if word in root.commands), ""))
 
     signal.signal(signal.SIGINT, interrupted)

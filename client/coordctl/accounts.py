@@ -198,7 +198,8 @@ def change_password(name: str, password_file: BinaryIO | None) -> None:
     """Changes the password of a user, who then has to log in again."""
     password = read_password(password_file, f"New password of {name}", new=True)
     with options().connect() as client:
-        # Refuse here, because the cluster, like etcd, would report success without storing the password.
+        # Refuse a user who was added without a password. For such a user the cluster, like etcd, would report success
+        # without storing the new password.
         if not client.get_user(name).has_password:
             raise click.UsageError(
                 "this user was added without a password, and can't get one: "
@@ -327,8 +328,9 @@ def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None
 
     Examples: `coordctl role grant ROLE --app shop` and `coordctl role grant ROLE read-write /shop/ --prefix`.
 
-    Options such as --app only add rights. In contrast, ACCESS and KEY replace the role's existing permission for
-    exactly the same keys, and a warning names any access that the role loses.
+    Options such as --app only add rights. In contrast, the arguments ACCESS and KEY can also take rights away: if the
+    role already has a permission for exactly the same keys, that permission is replaced. A warning names any access
+    that the role loses.
     """
     granted = chosen(access, key, **keys)
     with options().connect() as client:

@@ -104,7 +104,10 @@ def audit(user: str, prefix: bytes, since_ms: int | None, as_json: bool) -> None
 
 
 def nodes(client: Client) -> dict[str, str]:
-    """Returns each node's client address by node name. Falls back to the endpoints if no members can be listed."""
+    """Returns each node's client address by node name.
+
+    If the members can't be listed, the client's endpoints serve as both names and addresses.
+    """
     try:
         found = {one.name: one.client_address for one in client.members() if one.client_address}
     except (errors.Unavailable, errors.DeadlineExceeded):

@@ -42,7 +42,7 @@ def cert() -> None:
     multiple=True,
     metavar="HEX",
     help="Revoke the certificate with this serial number, as openssl prints it. Use this option if the certificate's "
-    "file is lost. The number matches certificates from every CA.",
+    "file is lost. A certificate with this number is revoked no matter which CA issued it.",
 )
 @click.option(
     "--force",
@@ -53,8 +53,9 @@ def cert() -> None:
 def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> None:
     """Permanently revokes the certificate in each FILE on all nodes, and closes the connections that use it.
 
-    Exits with 1 unless every member confirms the revocation. If a certificate's private key is in the same folder, the
-    certificate is copied to the subfolder `revoked`, so that `coordinator certs` won't renew it.
+    Exits with 1 unless every member confirms the revocation. If the folder of FILE also holds the certificate's private
+    key, the certificate is copied to the subfolder `revoked`. This copy tells `coordinator certs` not to renew the
+    certificate.
     """
     found = {file: _read(file) for file in files}
     names = {each.id: each.name[:NAME_LENGTH_MAX] for each, _ in found.values()}

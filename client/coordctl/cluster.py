@@ -66,8 +66,8 @@ def member_row(one: Member) -> tuple[object, ...]:
 def add(name: str, peer_address: str) -> None:
     """Adds a member as a learner, which does not vote yet.
 
-    The new member listens for other members at PEER_ADDRESS (host:port). Start its node with `coordinator serve
-    --join`, and promote it once it has caught up.
+    PEER_ADDRESS (host:port) is where the new member listens for other members. After this command, start the new node
+    with `coordinator serve --join`. Once the node has caught up with the log, make it a voter with `member promote`.
     """
     with options().connect() as client:
         added = client.add_member(name, peer_address)
@@ -82,7 +82,7 @@ def replace(member: str, peer_address: str | None) -> None:
     """Removes a member that lost its data, and adds a learner (a non-voting member) with the same name.
 
     PEER_ADDRESS defaults to the old member's address. Afterwards, start the node with an empty data folder and
-    --rejoin; it becomes a voter when it has caught up. A majority of the voters must be running.
+    --rejoin. The node becomes a voter when it has caught up with the log. A majority of the voters must be running.
     """
     with options().connect() as client:
         try:
@@ -147,7 +147,7 @@ def promote(member: str, wait: bool) -> None:
 @click.option(
     "--force",
     is_flag=True,
-    help="Remove the member even if the remaining voters have no quorum now.",
+    help="Remove the member even if too few of the remaining voters are reachable to form a majority.",
 )
 @shared_options
 def remove(member: str, force: bool) -> None:
@@ -191,20 +191,24 @@ def move_leader(target: str | None) -> None:
 
 @click.group(short_help="Completes an upgrade by switching to the new data format.")
 def upgrade() -> None:
-    """Completes an upgrade in which the setting hold_format has kept the cluster on the old data format."""
+    """Completes an upgrade by switching the cluster to the new data format.
+
+    This step is needed if the nodes have the setting hold_format, which keeps the cluster on the old format.
+    """
 
 
 @upgrade.command("finalize")
 @shared_options
 def finalize() -> None:
-    """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
+    """Switches the cluster to the newest data format. No node can go back to an earlier release afterwards.
 
-    Fails without changing anything if a member is down, or does not support the newest format that another member
-    supports. Does nothing if the cluster already uses the newest format.
+    The command fails without changing anything if a member is down, or if some members support a newer data format than
+    others. It does nothing if the cluster already uses the newest format.
     """
     with options().connect() as client:
         format = client.finalize_upgrade()
-        # Ask all members, because a node of the earlier release knows no newer format and reports success.
+        # Check the result against the formats that the members support. A node that still runs the earlier release does
+        # not know of the new format, so it reports success although the cluster has not switched.
         known = {
             each.name: each.vitals.format_max for each in examined_members(client) if each.vitals
         }

@@ -87,7 +87,7 @@ TASKS = {
         "upgrade": "cluster:upgrade",
     },
 }
-"""The module and the function of each command, under its heading in the help."""
+"""The location of each command as `module:function`. The commands are grouped by their headings in the help."""
 PARTS = {
     "config": (
         "config_files.commands:push",

@@ -52,7 +52,8 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
     prefix, ends_at = os.fsencode(typed), monotonic() + TIMEOUT_S
     found: dict[bytes, bytes] = {}  # Maps each candidate to the first key that starts with it.
     after, more = b"", True
-    # Page without a delimiter, which would make the node count all children, however many there are.
+    # Group the keys into folders here, instead of passing a delimiter to the node. With a delimiter, the node would
+    # count all children of the folder, however many there are.
     while more and len(found) < KEYS_MAX and not (found and monotonic() > ends_at):
         page = client.range(
             prefix, prefix=True, keys_only=True, local=True, limit=KEYS_MAX, start_after=after
@@ -63,9 +64,9 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
             # Skips the rest of a folder.
             after = max(kv.key, kv.key[:end] + b"\xff") if end else kv.key
         more = page.more
-    # A shell inserts the common prefix of all candidates, plus a space if there is only one. So add an extra candidate
-    # in two cases: if the list is incomplete, because its common prefix may be too long, and if the only candidate is a
-    # folder, because no space should follow it.
+    # A shell inserts the common prefix of all candidates, plus a space if there is only one. In two cases that would be
+    # wrong, and an extra candidate prevents it. If the list is incomplete, the missing keys may not share its common
+    # prefix. If the only candidate is a folder, the user wants to type on without a space.
     if more:
         found[prefix] = prefix
     elif len(found) == 1:
@@ -76,7 +77,10 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
 
 @_from_cluster
 def services(client: Client, context: click.Context, typed: str) -> Iterable[str]:
-    """Returns each service's registered name, or its portable name if the registered name does not match `typed`."""
+    """Returns the name under which each service was registered.
+
+    If that name does not start with `typed`, the service's portable (normalized) name is returned instead.
+    """
     names = service_names(client, local=True)
     found = client.services(local=True)
     return [names[each] if names[each].startswith(typed) else each for each in found]

@@ -139,7 +139,8 @@ def list_documents(application: str | None) -> None:
     "--profile",
     type=arguments.text,
     multiple=True,
-    help="An active profile. Repeat the option or use commas for several profiles; later profiles take precedence.",
+    help="A profile that the program runs with, such as prod. Repeat the option or use commas for several profiles; "
+    "later profiles take precedence.",
 )
 @_label_option
 @click.option(
@@ -152,8 +153,8 @@ def list_documents(application: str | None) -> None:
     "--platform",
     type=click.Choice(list(PLATFORMS)),
     default=NO_PLATFORM,
-    help="The cloud platform on which the program runs. It activates the sections of documents that apply only to "
-    "that platform.",
+    help="The cloud platform on which the program runs. Sections of documents that are restricted to this platform "
+    "are then included.",
 )
 @shared_options
 def show(
@@ -196,7 +197,8 @@ def show(
 def faults(application: str) -> None:
     """Lists the programs of APPLICATION that have reported a configuration error.
 
-    Such a program can't use the newest documents, or has no value for a placeholder in them.
+    A program reports an error if it can't use the newest configuration documents, or if it has no value for a
+    placeholder in them.
     """
     with options().connect() as client:
         kvs = client.range(faults_of(application), prefix=True).kvs
@@ -230,7 +232,7 @@ def _written(key: str, revision: int) -> None:
 
 
 def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
-    """Returns `place` with the file's format, and the file's text decoded from its encoding. Raises InvalidArgument."""
+    """Reads and checks a document. Returns `place` with the format filled in, and the text. Raises InvalidArgument."""
     place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
     if place.format not in FORMATS:
         raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
@@ -273,7 +275,7 @@ def put(application: str, file: BinaryIO, profile: str, label: str, format: str 
     place, text = _read_file(file, Place(application, profile, label, format or ""))
     entries = {}
     with options().connect() as client:
-        # A user may be allowed to write without reading.
+        # The existing documents are only needed for warnings, so go on if the user may write but not read them.
         with contextlib.suppress(PermissionDenied):
             entries = {kv.key: kv.value for kv in _read(client, application)}
         _written(place.key, put_keeping_session(client, place.key, text).revision)
@@ -355,11 +357,11 @@ def rollout(
 ) -> None:
     """Gives a new version of a document to some programs first, and later to all.
 
-    FILE is only needed to start a rollout. A new FILE resets the percentage to 0 and clears --instances, unless you
-    give these options again.
+    FILE holds the new version, and is only needed to start a rollout. If you give a FILE during a rollout, the
+    percentage is reset to 0 and the labels of --instances are cleared, unless you give these options again.
 
-    If the document has changed since the rollout began, and the new version lacks that change, --percent 100 is refused
-    and shows the difference.
+    --percent 100 replaces the current document with the new version. If that would undo a change made to the document
+    since the rollout began, the command refuses and shows the difference.
     """
     with options().connect() as client:
         document = _find_document(client, application, profile, label)

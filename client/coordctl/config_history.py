@@ -77,7 +77,10 @@ def _event(version: KeyVersion) -> Event:
 
 
 def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
-    """Yields all changes since the last compaction through a watch, for older nodes without prefix history."""
+    """Yields an application's changes since the last compaction, by replaying them through a watch.
+
+    This is the fallback for older nodes, which can't return the history of a prefix.
+    """
     status = client.status()
     start = status.compacted_revision + 1
     with client.watch(
@@ -152,7 +155,8 @@ def diff(application: str, before: int, after: int, document: bytes | None) -> N
 class _Rollback(click.Command):
     """Refuses a document's key in `--key`, which is how earlier releases selected a document.
 
-    Ignoring the option would roll back all documents.
+    `--key` now names the private key for TLS. Without this check, an old script that means to roll back one document
+    would roll back all documents.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -174,8 +178,8 @@ class _Rollback(click.Command):
 def rollback(application: str, revision: int, document: bytes | None) -> None:
     """Rolls an application's configuration back to a revision, in one transaction.
 
-    Changes nothing and exits with 1 if history no longer has a document's version at that revision. Deleted documents
-    that belonged to a session are not restored.
+    If a version that would be restored is no longer in the cluster's history, the command changes nothing and exits
+    with 1. Deleted documents that belonged to a session are not restored.
     """
     _check_document(application, document)
     with options().connect() as client:

@@ -15,14 +15,17 @@ from coordinator_common.contexts import FIELDS, FILES, NAME, ContextFile, find_c
 
 @click.group(short_help="Saves a cluster's connection settings under a name.")
 def context() -> None:
-    """Stores the endpoints, certificates and user of a cluster under a name, for --context."""
+    """Manages contexts, which are named sets of connection settings.
+
+    A context holds the endpoints, certificates and user for one cluster. Other commands select it with --context.
+    """
 
 
 @context.command("set", short_help="Creates or changes a context.")
 @click.argument("name", type=arguments.text, shell_complete=complete_context)
 @shared_options
 def set_context(name: str) -> None:
-    """Creates the context NAME, or changes it, from the options of this command.
+    """Saves the given connection options, such as --endpoints, in the new or existing context NAME.
 
     With --context, NAME starts as a copy of the given context. An option with an empty value removes that setting.
     """
@@ -62,7 +65,7 @@ def use(name: str | None) -> None:
 @context.command("list")
 @shared_options
 def list_contexts() -> None:
-    """Lists the contexts (saved connection settings), and marks the default context."""
+    """Lists the contexts (saved connection settings). The default context is marked with `*`."""
     stored, out = ContextFile(), printer()
     found = sorted(stored.contexts.items())
     if out.as_json:

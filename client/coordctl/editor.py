@@ -39,12 +39,14 @@ _LINE_END = re.compile(rb"\r?\n")
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @shared_options
 def edit(key: bytes) -> None:
-    """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
+    """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes the edited value back.
+
+    Nothing is written if somebody else has changed the key in the meantime.
 
     The key keeps its session, ZooKeeper ACL and Consul flags, and the value keeps its line endings. If the value had no
     final newline, a newline added by the editor is removed. Feature flags, configuration documents and service
-    definitions are validated before they are written. If the write fails, your text is kept in a file, which the error
-    names.
+    definitions are validated before they are written. If the write fails, your text is kept in a temporary file, and
+    the file's path is printed.
     """
     with options().connect() as client:
         found = client.range(key)
@@ -150,7 +152,10 @@ def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) ->
 
 
 def _keep_if_changed(file: Path, before: bytes) -> None:
-    """Prints the file's path if the user changed it. Otherwise deletes the file, but keeps other files beside it."""
+    """Keeps the temporary file and prints its path if the user changed it. Otherwise deletes the file.
+
+    If the editor has saved other files in the same folder, they are always kept.
+    """
     with contextlib.suppress(OSError):
         if file.read_bytes() == before:
             file.unlink()

@@ -1,6 +1,7 @@
 """Functions that write a key without detaching it from its session, or that warn when they do detach it.
 
-A plain put detaches a key from its session, which a person who only changes the value does not intend.
+A put that names no session detaches the key from its session, so the key no longer expires. A user who only wants to
+change the value does not expect that.
 """
 
 from __future__ import annotations

@@ -23,7 +23,10 @@ def compare_endpoints(client: Client, timeout_s: float) -> str:
 
 
 def at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
-    """Like `map`, but with a daemon thread for each address. An executor's threads would delay the exit on Ctrl-C."""
+    """Calls `ask` for all addresses in parallel, and returns the results in the order of the addresses.
+
+    It uses daemon threads, because the threads of an executor would delay the exit on Ctrl-C.
+    """
 
     def run(address: str, result: Future[ResultT]) -> None:
         try:

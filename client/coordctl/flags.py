@@ -93,7 +93,10 @@ def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
 
 
 def read_flags(client: Client) -> FlagTable[KeyValue]:
-    """Returns all flags that the user may read. An invalid definition is replaced by the last valid one in history."""
+    """Returns all flags that the user may read.
+
+    If a flag's definition is invalid, the result has the last valid definition from the key's history.
+    """
     table = FlagTable[KeyValue]()
     table.replace(read_readable(client, ROOT))
     for name in table.lost():
@@ -140,8 +143,8 @@ def show_written(
 ) -> None:
     """Prints the result of a write.
 
-    `stopped` says why the write has stopped the flag's schedule. `gets` describes the variants that users get after the
-    flag was switched on or off. `reduced` is the same kind of description, and is given if a new definition has taken
+    `stopped` says why the write has stopped the flag's rollout schedule. `gets` and `reduced` both describe which
+    variants users get now. Pass `gets` after switching the flag on or off. Pass `reduced` if a new definition has taken
     the `on` variant away from some users.
     """
     printer = options().printer
@@ -165,8 +168,8 @@ def show_written(
     "--stale",
     type=click.FloatRange(min=0),
     metavar="DAYS",
-    help="List only flags that can probably be deleted: they have not changed for DAYS days, and either were not "
-    "evaluated in that time or give all users the same value.",
+    help="List only flags that can probably be deleted. Such a flag has not changed for DAYS days. In addition, it "
+    "either was not evaluated in that time or gives all users the same value.",
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
@@ -243,9 +246,11 @@ def put(name: str, definition: str | None) -> None:
 
     Without DEFINITION, creates a boolean flag with the variants `on` and `off`, whose default is `off`.
 
-    A flag that was switched off stays off, and a stopped rollout schedule restarts only if the definition changes the
-    schedule. But the definition overwrites the changes of `flag on` and `flag rollout`, and the command tells you if
-    users lose the `on` variant.
+    If the flag was switched off, it stays off. If its rollout schedule was stopped, the schedule restarts only if
+    DEFINITION changes it.
+
+    Anything that you set earlier with `flag on` or `flag rollout` is part of the old definition, and is replaced with
+    it. The command tells you if some users lose the `on` variant as a result.
     """
     with options().connect() as client:
         if definition is None:
@@ -277,7 +282,8 @@ def put(name: str, definition: str | None) -> None:
 def on(name: str) -> None:
     """Switches flag NAME on, so that its targeting rule and its rollout apply again.
 
-    If the flag has neither, all users get the variant named `on`, or else the variant whose value is true.
+    If the flag has no targeting rule and no rollout, all users get the variant named `on`. If no variant has that name,
+    they get the variant whose value is true.
     """
     switch(name, True)
 
@@ -321,10 +327,14 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
-    """Gives a variant of flag NAME to PERCENT of the users. Raising the percentage only adds users.
+    """Gives a variant of flag NAME to PERCENT of the users.
 
-    Lowering the percentage, or setting it to 0, removes all scheduled steps. If you roll out the `on` variant while it
-    is also the flag's default, the `off` variant becomes the default.
+    When you raise the percentage, the users who already have the variant keep it.
+
+    Lowering the percentage, or setting it to 0, removes all scheduled steps of the rollout.
+
+    Users outside the rollout get the flag's default variant. If you roll out `on` while `on` is also the default,
+    everybody would get it, so the command changes the default to `off`.
     """
 
     def edit(definition: Definition) -> Definition:
@@ -347,7 +357,10 @@ def rollout(name: str, percent: float, variant: str | None, resume: bool) -> Non
 @click.argument("name", type=arguments.text)
 @shared_options
 def disable(name: str) -> None:
-    """Disables flag NAME: every program uses the default in its own code, which need not be off. See `flag off`."""
+    """Disables flag NAME, so that every program uses the default value in its own code.
+
+    That default may turn the feature on. To turn the feature off for everybody, use `flag off`.
+    """
     change(name, lambda definition: msgspec.structs.replace(definition, state=DISABLED))
     printer = options().printer
     if not printer.as_json:
@@ -499,7 +512,8 @@ def put_if_unchanged(
 ) -> bool:
     """Writes keys, unless one of them has changed since it was read into `present`. Returns whether it wrote them.
 
-    Keys that are missing from `present` get no condition, because the user may lack the right to read them.
+    A key that is missing from `present` is written unconditionally. A condition on it would need the right to read it,
+    which the user may lack.
     """
     known = (present[put.key] for put in puts if put.key in present)
     unchanged = (Key(kv.key).mod_revision == kv.mod_revision for kv in known)

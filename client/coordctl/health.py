@@ -39,13 +39,13 @@ EXIT_UNKNOWN = 3
 )
 @shared_options
 def status(digest: bool) -> None:
-    """Shows the status of every member, and says if there is no majority.
+    """Shows the status of every member, and warns if the cluster has lost its quorum.
 
     Exits with 4 if no member replies, and with 1 if the endpoints belong to different clusters.
 
-    FORMAT is the version of the data format of the state and the journal. With TLS, EXPIRES is the earliest expiry date
-    of the member's certificates. Very old releases report neither column. In JSON, `majority` says whether a majority
-    of the voters is running and has a leader; it is null if no node answers.
+    The column FORMAT shows the version of the format in which the data is stored. With TLS, the column EXPIRES shows
+    when the first of the member's certificates expires. Very old releases report neither column. In JSON, `majority`
+    says whether a majority of the voters is running and has a leader; it is null if no node answers.
     """
     with options().connect() as client:
         found = survey(client, digest=digest)
@@ -126,15 +126,17 @@ def answer_row(answer: Answer) -> tuple[object, ...]:
 @click.command()
 @shared_options
 def doctor() -> None:
-    """Checks the cluster, and says what to do about each problem. Needs no leader.
+    """Checks the cluster, and says what to do about each problem. Works even if the cluster has no leader.
 
-    It checks the majority, members and the faults that they report, lag, versions, clocks, disk latency and space,
-    quotas, the expiry of sessions, integrity, certificates, CAs, settings that must be equal on all members, backups,
-    advertised addresses, the keys of registries built on etcd, keys of other programs below /services/, and that the
-    endpoints belong to one cluster.
+    The command checks that a majority of the voters is running, and that all endpoints belong to one cluster. On the
+    members, it checks reported faults, replication lag, versions, clocks, disk latency, disk space, certificates, CAs
+    and advertised addresses. It compares the settings that must be equal on all members.
 
-    Unlike other commands, it uses the exit codes of a Nagios plugin: 0 if all is well, 1 for warnings, 2 if a problem
-    is critical or no node answers, and 3 if the checks can't run, for example because of a wrong password or
+    The command also checks quotas, session expiry, data integrity and backups. Finally, it looks for problems with the
+    keys of etcd-based service registries, and with keys that other programs have written below /services/.
+
+    Unlike other commands, `doctor` uses the exit codes of a Nagios plugin: 0 if all is well, 1 for warnings, 2 if a
+    problem is critical or no node answers, and 3 if the checks can't run, for example because of a wrong password or
     certificate.
     """
     try:

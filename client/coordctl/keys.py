@@ -99,8 +99,10 @@ def put(
 ) -> None:
     """Writes a key. If VALUE is missing or -, the value is read from standard input.
 
-    If standard input is empty, a VALUE of - writes an empty value, but without VALUE the command writes nothing and
-    exits with 2. Put -- before arguments that begin with a dash: put -- KEY -5
+    If VALUE is missing and standard input is empty, the command writes nothing and exits with 2. To accept empty input
+    as the value, give - as VALUE.
+
+    Put -- before arguments that begin with a dash: put -- KEY -5
     """
     if ttl_s is not None and session is not None:
         raise click.UsageError("give either --ttl or --session, not both")
@@ -327,8 +329,8 @@ def delete_if_confirmed(
 ) -> DeleteResult | None:
     """Asks for confirmation and deletes the keys. Asks again if a key was written before the user answered.
 
-    Without `atomic`, or if one transaction can't both check and delete the keys, it returns None, and the caller has to
-    delete them.
+    Returns None if the user has agreed but the caller still has to delete the keys. That happens if `atomic` is False,
+    or if a single transaction can't both check for new writes and delete the keys.
     """
     while (revision := confirm_deleting_everything(client, prefix)) is not None:
         if atomic:
@@ -363,13 +365,13 @@ def written_since(client: Client, prefix: bytes, revision: int) -> bool:
 @click.option(
     "--prefix",
     is_flag=True,
-    help="Delete all keys that start with KEY, in one revision unless --in-parts is given.",
+    help="Delete all keys that start with KEY. The deletion is atomic unless --in-parts is given.",
 )
 @click.option("--prev", is_flag=True, help="Also print the deleted keys and values.")
 @click.option(
     "--in-parts",
     is_flag=True,
-    help="Delete a few thousand keys at a time, if there are too many for one revision.",
+    help="Delete a few thousand keys at a time. Use this option if there are too many keys to delete atomically.",
 )
 @click.option(
     "-y",
@@ -381,8 +383,10 @@ def written_since(client: Client, prefix: bytes, revision: int) -> bool:
 def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
     """Deletes a key. Exits with 3 if there was nothing to delete.
 
-    On a terminal, deleting the prefix '' or / needs confirmation, and the question is repeated if keys were written
-    meanwhile. With --prefix, the command that undoes the deletion is printed to standard error.
+    On a terminal, the command asks for confirmation before it deletes all keys with the prefix '' or /. It asks again
+    if any of those keys was written while it waited for your answer.
+
+    After a deletion with --prefix, a `coordctl undo` command that restores the keys is printed to standard error.
     """
     with options().connect() as client:
         result = None
@@ -435,8 +439,9 @@ def show_undo(
 ) -> None:
     """Prints the command that undoes the revisions, if any. It uses standard error, as scripts read standard output.
 
-    `others` are revisions in a second cluster, and `elsewhere` has the options that connect to it. They are undone
-    last, so that the copies there are only deleted once the originals are restored.
+    After a move between clusters, `others` are the revisions that wrote the copies in the second cluster. `elsewhere`
+    has the options that connect to that cluster. The printed command restores the originals before it deletes the
+    copies.
     """
     commands = [
         shlex.join(["coordctl", "undo", *map(str, numbers), *words])
@@ -463,7 +468,8 @@ def show_undo(
 @click.option(
     "--count",
     type=click.IntRange(min=1),
-    help="Exit after this many revisions; a snapshot counts as one.",
+    help="Exit after printing the changes of this many revisions. The initial output of --snapshot counts as one "
+    "revision.",
 )
 @click.option("--author", is_flag=True, help="Also print who made each change, and when.")
 @shared_options
@@ -519,7 +525,7 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
 def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
     """Prints who changed a key, when, and to what, newest first. Exits with 3 if the key has no history.
 
-    Older changes are deleted after some time, or when there are too many.
+    The cluster keeps a limited history: it discards old changes after some time, or when there are too many of them.
     """
     with options().connect() as client:
         versions = client.history(key, limit=limit, local=local)

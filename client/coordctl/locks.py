@@ -32,7 +32,7 @@ from coordinator_common import validation
 FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
 KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
 NOTICE_SHARE = 0.2
-"""The fraction of the TTL that a command gets to shut down before the lock expires. The rest is for renewals."""
+"""The longest time that a command gets to shut down before its lock expires, as a fraction of the lock's TTL."""
 NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
 """With --hold-at-least, these exit codes always mean that the command was not run on this host."""
 
@@ -52,9 +52,10 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     "hold_s",
     type=click.FloatRange(min=0.001),
     metavar="SECONDS",
-    help="Keep the lock for at least this long from the start of COMMAND, even after coordctl has exited, so that a "
-    "job scheduled on several hosts runs on only one of them. If the lock is already taken, exit with 6 instead of "
-    "waiting. If COMMAND itself exits with 4, 5 or 6, exit with 1.",
+    help="Keep the lock for at least this long after COMMAND starts, even if coordctl exits sooner. Use this option "
+    "so that a job scheduled on several hosts runs on only one of them. If the lock is already taken, coordctl exits "
+    "with 6 instead of waiting. With this option, the exit codes 4, 5 and 6 always mean that COMMAND was not run; if "
+    "COMMAND itself returns one of them, coordctl exits with 1.",
 )
 @click.option(
     "--ttl",
@@ -68,9 +69,9 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     type=float,
     default=KILL_AFTER_S,
     show_default=True,
-    help="Seconds to wait between SIGTERM and SIGKILL when ending COMMAND because the lock is lost, or ending "
-    "processes that COMMAND has left behind. If the lock is about to expire, this delay is limited to a fifth of "
-    "--ttl.",
+    help="Seconds to wait between SIGTERM and SIGKILL. coordctl sends these signals to COMMAND if the lock is lost, "
+    "and to any processes that COMMAND leaves behind. If the lock is about to expire, this delay is limited to a "
+    "fifth of --ttl.",
 )
 @click.option(
     "--kill-daemons",
@@ -92,12 +93,13 @@ def lock(
 ) -> None:
     """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
 
-    COMMAND gets the fencing token in $COORDINATOR_LOCK_FENCE, and the holder's key in $COORDINATOR_LOCK_KEY. If the
-    lock is lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are
-    forwarded as described for `coordctl register`.
+    COMMAND gets two environment variables. $COORDINATOR_LOCK_FENCE is the fencing token, a number that grows with each
+    new holder of the lock. $COORDINATOR_LOCK_KEY is the key that represents this holder in the cluster. If the lock is
+    lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are forwarded as
+    described for `coordctl register`.
 
-    If the cluster can't be reached at the start, the exit code is 4. During a later outage, coordctl keeps waiting for
-    the lock.
+    If the cluster can't be reached at the start, the exit code is 4. If the cluster becomes unreachable while coordctl
+    is already waiting for the lock, coordctl keeps waiting.
     """
     require_unix()
     validation.wait(kill_after, "--kill-after")

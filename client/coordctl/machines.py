@@ -83,12 +83,15 @@ def show(name: str) -> None:
 @click.option(
     "--visible-only",
     is_flag=True,
-    help="Succeed once the instances that you may see are changed, even if MACHINE might run services that are "
-    "hidden from you.",
+    help="Report success if all instances that you may see were changed. Without this option, the command exits with "
+    "1 unless you may see all services, because it might have missed instances on MACHINE.",
 )
 @shared_options
 def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
-    """Sets all instances on MACHINE, an address or a name, to draining. The command is safe to repeat.
+    """Drains all service instances on MACHINE.
+
+    MACHINE is an address or a name. A draining instance gets no new work, and finishes its current work. The command is
+    safe to repeat.
 
     Instances that were already draining or in maintenance keep that state, even after --off. Exits with 1 if an
     instance could not be changed or you lack the right to see all services. Exits with 3 if no instance runs on

@@ -4,7 +4,7 @@ Before the holder starts its command, it adds a *hold* to the lock's queue: the 
 Other clients treat the hold as an ordinary contender, and writing it needs no additional permission. The key belongs to
 a session that nobody renews, and whose TTL is the minimum time.
 
-An election or an outage starts that TTL again, which could make the next scheduled run find the lock taken. So
+A leader election or an outage restarts that TTL, so the key may still exist when the job is next scheduled to run. So
 `--hold-at-least` does not wait for the keys of earlier holds to expire. It treats a hold as over once the cluster's
 time has passed the time in the hold's key.
 """
@@ -65,8 +65,9 @@ class MinimumHold:
                 self._replace(holds, self._key(now + timedelta(seconds=self._hold_s)), session)
                 return
             except errors.SessionNotFound:
-                # If the minimum time has passed, the command needs no hold. Otherwise the leader has ended the session
-                # because no key was attached to it in time, and the hold needs another session.
+                # The hold's session has already ended. If the minimum time has passed, no hold is needed any more.
+                # Otherwise the leader has ended the session early because it still had no key, so try again with a new
+                # session.
                 if time.monotonic() >= needed_until_s:
                     return
             except BaseException:

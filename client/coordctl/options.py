@@ -35,7 +35,7 @@ from coordinator_common.tls import NOT_CONNECTED, VARIABLES
 TIMEOUT_S_DEFAULT = 5.0
 
 COMPARE_S, COMPARE_READING_S = 1.0, 0.25
-"""How long the check that all endpoints serve one cluster waits for an endpoint that does not answer.
+"""How long to wait for each endpoint when checking that all endpoints belong to one cluster.
 
 The shorter time applies to the commands in READING.
 """
@@ -171,8 +171,9 @@ class Options:
     ) -> Client:
         """Returns a client that tries the endpoints in their order. `user` overrides the user in the options.
 
-        `may_ask` allows prompting for a missing password on a terminal. The client does not number its writes for
-        deduplication, because that needs a session, which costs too much for a command's single write.
+        `may_ask` allows prompting for a missing password on a terminal. The client does not use numbered writes, which
+        let the cluster recognize a retried write. They need a session, and opening one costs too much for a command
+        that writes only once.
         """
         endpoints = parse_endpoints(self.endpoints)
         if user is None:
@@ -234,7 +235,7 @@ def connection_words() -> list[str]:
 
 
 def printer() -> Printer:
-    """Returns the printer for commands that need no cluster, and must work without a valid context."""
+    """Returns a printer without loading the connection settings, for commands that must work if those are invalid."""
     return Printer(as_json=given_options().get("output") == "json")
 
 

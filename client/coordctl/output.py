@@ -145,7 +145,10 @@ def key(name: bytes) -> str:
 
 
 def name_json(name: bytes) -> str:
-    """Returns a part of a key for JSON: as plain text if that is unambiguous UTF-8, or else quoted as by `key`."""
+    """Returns a part of a key as a JSON string.
+
+    The name is quoted as by `key` if it is not UTF-8, or if it contains `$'` and could be mistaken for a quoted name.
+    """
     try:
         plain = name.decode()
     except UnicodeDecodeError:

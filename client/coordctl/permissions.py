@@ -47,7 +47,7 @@ def _permissions(parts: held_purposes.Held) -> list[Permission]:
 
 
 def _held(permissions: Iterable[Permission]) -> dict[Keys, str]:
-    """Returns the permissions for single keys and for prefixes. Other ranges are never part of a purpose."""
+    """Returns the permissions for single keys and for prefixes. Options such as `--app` never grant other ranges."""
     return {
         Keys(each.key, bool(each.range_end)): each.access.value
         for each in permissions
@@ -175,7 +175,11 @@ class Chosen:
         return [each for each in granted if each != before.get(span_of(each))]
 
     def to_revoke(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
-        """Returns the permissions to revoke, except any that the role lacks or still needs for another purpose."""
+        """Returns the permissions to revoke from a role that has the permissions `held`.
+
+        Two grants, such as `--app a` and `--app b`, can share a permission. A permission is left out if a remaining
+        grant still needs it, or if the role does not have it.
+        """
         before = {span_of(each): each for each in held}
         named, parts = Chosen([], self.named).permissions(layout), _held(before.values())
         shared = {

@@ -68,7 +68,11 @@ def owner_of(kind: str, name: bytes) -> tuple[bytes, str]:
 
 @click.group(short_help="Sets resource limits for key prefixes and users.")
 def quota() -> None:
-    """Limits the keys below a prefix, and the sessions, watches and writes of a user."""
+    """Manages quotas, which limit the resources of a key prefix or of a user.
+
+    A prefix's quota limits the number and total size of its keys. A user's quota limits sessions, watches and the write
+    rate.
+    """
 
 
 @quota.command("set")

@@ -21,7 +21,10 @@ class ServiceNames(dict[str, str]):
         return name
 
     def note(self, portable: str, name: str) -> None:
-        """Records a name unless standard output would have to escape it, as no command accepts the escaped form."""
+        """Records the registered name of a service, if standard output can encode it.
+
+        Otherwise the name would be printed with escapes, and no command accepts a name in that form.
+        """
         with contextlib.suppress(UnicodeEncodeError):
             name.encode(sys.stdout.encoding or "ascii")
             self[portable] = name

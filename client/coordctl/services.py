@@ -63,7 +63,7 @@ INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
 START_WAIT_S = 1.0
 """How long `register` waits for the cluster before it starts COMMAND anyway."""
 STOP_WAIT_S = 0.25
-"""How long `register` waits for the cluster to list the instance as draining before it passes a signal on anyway."""
+"""The longest time that `register` holds back a stop signal while it tries to mark the instance as draining."""
 HISTORY_S_MAX = 3.0
 """How long `services` searches history for the removal of a service's last instance."""
 HISTORY_POLL_S = 0.05
@@ -200,13 +200,15 @@ def register(
 ) -> None:
     """Registers an instance of service NAME while COMMAND runs. Exits with the exit code of COMMAND.
 
-    If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
-    soon as possible.
+    COMMAND starts even if the instance can't be registered yet because the cluster is unreachable, the cluster is full,
+    or a quota is used up. coordctl then registers the instance as soon as possible.
 
-    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children, and coordctl waits for all its descendants;
-    with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND. Children that
-    COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, COMMAND and all its descendants are
-    killed too.
+    coordctl forwards SIGTERM, SIGINT and SIGQUIT to COMMAND and its children, and then waits until all descendants of
+    COMMAND have exited. With --drain, it forwards SIGTERM only after the drain time. It forwards SIGHUP, SIGUSR1 and
+    SIGUSR2 to COMMAND alone.
+
+    If COMMAND exits and leaves children running, they get SIGTERM, and SIGKILL 5 s later. If coordctl is killed,
+    COMMAND and all its descendants are killed too.
 
     After SIGTERM or SIGINT, the instance is listed as draining until it is deregistered, even without --drain.
 
@@ -263,7 +265,10 @@ def register(
 
 
 def announce_stop(registration: Registration) -> None:
-    """Lists the instance as draining until it is deregistered, as its server may wait for callers to leave."""
+    """Lists the instance as draining until it is deregistered.
+
+    A server that is shutting down may wait for its callers to leave, and this state tells them to.
+    """
 
     def write() -> None:
         # After an error, the registration writes the state in the background.
@@ -322,9 +327,11 @@ def show_registered(instance: Instance) -> None:
 def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
-    Dead services, which have lost all their instances through failures, are listed first, followed by the services that
-    are down, which means that no instance is healthy and some are critical. If NAME has no instances, the error says
-    when and why its last instance was removed, unless that history was compacted.
+    The list of services begins with those that are dead or down. A service is dead if it has lost all its instances
+    through failures. It is down if none of its instances is healthy and some are critical.
+
+    If service NAME has no instances, the error message says when and why its last instance was removed, provided that
+    the cluster's history still has that change.
     """
     if count is not None and not watch:
         raise click.UsageError("--count needs --watch")
@@ -414,7 +421,10 @@ def list_instances(client: Client, name: str) -> None:
 
 
 def last_removal(client: Client, name: str) -> Event | None:
-    """Returns the last delete of one of a service's definitions, or None if history does not reveal it in time."""
+    """Returns the event that most recently removed an instance of a service.
+
+    Returns None if history has no such event, or if the search fails or takes longer than HISTORY_S_MAX.
+    """
     prefix, ends_s = f"{service_prefix(name)}{DEFINITIONS}/", time.monotonic() + HISTORY_S_MAX
     newest = client.range(prefix, prefix=True, limit=1).revision
     # Start after revision 1, which can't be a delete.
@@ -570,8 +580,8 @@ def maintenance(service: str, instance: str, note: str, off: bool) -> None:
 def deregister(service: str, instance: str) -> None:
     """Removes INSTANCE of SERVICE from the registry.
 
-    Its program is not notified, and the instance returns when the program registers again. Exits with 3 if there is no
-    such instance.
+    The program that registered the instance is not notified. The instance reappears if the program registers again.
+    Exits with 3 if there is no such instance.
     """
     with options().connect() as client:
         client.deregister(service, instance)
@@ -587,7 +597,8 @@ def deregister(service: str, instance: str) -> None:
 def dismiss(service: str) -> None:
     """Stops reporting SERVICE as dead, which also ends its alert. Exits with 3 if it is not dead.
 
-    Needs the rights to discover and to register the service.
+    A service counts as dead after it has lost all its instances through failures. This command needs the rights to
+    discover and to register the service.
     """
     with options().connect() as client:
         reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service), safe=False)
@@ -615,9 +626,13 @@ def set_state(service: str, instance: str, status: str, note: str) -> None:
 )
 @shared_options
 def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
-    """Publishes proxies of a service. Lookups of SERVICE then return the proxies instead of its instances.
+    """Publishes proxies of a service.
 
-    The given addresses replace all earlier ones. Without an address, prints the published proxies.
+    A proxy is an address in front of the service, such as a load balancer. While SERVICE has proxies, clients that look
+    it up get the proxies instead of its instances.
+
+    The given addresses replace all proxies that were published for SERVICE before. Without an address, the command
+    prints the current proxies.
     """
     if off and addresses:
         raise click.UsageError("--off takes no ADDRESS:PORT")

@@ -54,7 +54,7 @@ def session() -> None:
 )
 @shared_options
 def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep: bool) -> None:
-    """Opens a session and prints its id. Without --keep, the session lives for its TTL."""
+    """Opens a session and prints its id. Without --keep, the session expires after --ttl seconds."""
     with options().connect() as client:
         opened = client.session(ttl, disconnect_grace=grace, metadata=metadata).open()
         show = partial(show_opened, opened)

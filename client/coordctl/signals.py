@@ -99,8 +99,8 @@ def wait_for_signal(
 ) -> None:
     """Waits until SIGINT, SIGTERM or SIGHUP arrives, or until `condition(seconds)` returns True.
 
-    `ready` is called once the handlers are installed, so it can safely print output that prompts another program to
-    send a signal.
+    `ready` is called once the signal handlers are installed. Use it to print output that another program waits for. If
+    that program then sends a signal at once, the signal is handled properly.
     """
     with contextlib.suppress(Ended), raising_on_signal():
         if ready is not None:
@@ -111,7 +111,7 @@ def wait_for_signal(
 
 @contextlib.contextmanager
 def left_to_child() -> Iterator[None]:
-    """Lets a program that has the terminal decide what SIGINT and SIGQUIT mean, while coordctl waits for it."""
+    """Makes coordctl ignore SIGINT and SIGQUIT in the block, so that only its child, such as an editor, reacts."""
     # Use an empty handler instead of SIG_IGN, which the child would inherit.
     before = {each: signal.signal(each, _do_nothing) for each in FROM_KEYBOARD}
     try:

@@ -88,8 +88,9 @@ class Measurement:
 def du(prefix: bytes, depth: int, limit: int, local: bool) -> None:
     """Shows the number of keys and bytes below each prefix, with the largest prefix first.
 
-    SIZE is the space used by the current keys. HISTORY is the space used by their earlier versions and by deleted keys.
-    Both are measured in the same way as for the limit state_size_bytes_max. Keys that you may not read are left out.
+    The column SIZE shows the space used by the current keys. HISTORY shows the space used by their earlier versions and
+    by deleted keys. The sizes are calculated in the same way as for the cluster's size limit, the setting
+    state_size_bytes_max. Keys that you may not read are left out.
     """
     with options().connect() as client:
         found = Measurement(client, SizesRequest(prefix=prefix, depth=depth, local=local))

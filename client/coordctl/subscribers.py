@@ -26,9 +26,12 @@ DEPENDENCIES = method_of(pb.DependenciesRequest, pb.DependenciesResponse)
 def subscribers(service: str | None) -> None:
     """Shows who uses SERVICE: the programs that watch it or looked it up lately, on all nodes.
 
-    Without SERVICE, shows which services use which others. A caller's service name is marked with `?` if it was only
-    inferred from the caller's address. Exits with 1 if the list is incomplete, because it was truncated or a node's
-    data is missing.
+    Without SERVICE, the command lists the dependencies between all services.
+
+    A `?` after a service name means that the cluster has only guessed, from the calling program's address, which
+    service that program belongs to.
+
+    Exits with 1 if the list is incomplete, because it was truncated or a node's data is missing.
 
     Needs the rights to discover and to register the service. Only the role root can see the names and addresses of
     other users.

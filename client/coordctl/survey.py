@@ -49,9 +49,10 @@ class Survey:
 
 
 def survey(client: Client, *, digest: bool = False) -> Survey:
-    """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer.
+    """Collects the status and the health reports of all members, and runs the health checks on them.
 
-    The other endpoints are only asked for their status, to detect nodes of another cluster.
+    Each member is asked at its advertised address. The endpoint in use is asked too, as it may be a load balancer. The
+    client's other endpoints are only asked for their status, to detect nodes of another cluster.
     """
     asker = _Asker(client, digest)
     members = asker.members()
@@ -234,17 +235,18 @@ def _failure(member: Member, answer: Answer) -> str:
 
 
 def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examination:
-    """Returns the most complete examination, filled in from the other answers.
+    """Merges the nodes' examinations, which are the health reports that each node has collected from the members.
 
-    Those answers cover members that the examining node can't reach, and members that run an older release.
+    The most complete examination is the basis. The other answers fill its gaps: members that its node can't reach, and
+    members that run an older release.
     """
     statuses = [each.status for each in answers if isinstance(each.status, MemberStatus)]
     examinations = [each.examination for each in answers if each.examination is not None]
     cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
     reports: dict[int, Vitals] = {}
     for each in (each for examination in examinations for each in examination.members):
-        # Prefer a report that has settings, because a node of an earlier release passes on only the fields that it
-        # knows.
+        # Several nodes may have relayed this member's report. A node of an earlier release drops the fields that it
+        # does not know, such as `settings`, so prefer a copy that still has them.
         known = reports.get(each.id, Vitals())
         if each.vitals and each.vitals.complete and (each.vitals.settings or not known.settings):
             reports[each.id] = each.vitals

@@ -26,8 +26,8 @@ def token() -> None:
 @click.option(
     "--secret-file",
     type=click.File("rb"),
-    help="Use the secret in this file instead of a generated one, for example because programs already have it. Use "
-    "- for standard input.",
+    help="Read the token's secret from this file instead of generating it. This lets programs keep a secret that "
+    "they already use. Use - for standard input.",
 )
 @shared_options
 def create_token(name: str, description: str, secret_file: BinaryIO | None) -> None:

@@ -29,7 +29,8 @@ from coordinator_common.subtrees.kinds import Kind, kind_of
 def require_editable(client: Client, key: bytes) -> None:
     """Raises InvalidArgument for the cluster's internal records, and for webhooks that the caller does not own.
 
-    An edited webhook would run with the caller's rights.
+    A webhook reads keys with the rights of the user who last wrote it. Editing another user's webhook would therefore
+    give it the caller's rights.
     """
     if kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
         raise errors.InvalidArgument(

@@ -108,7 +108,10 @@ def show(id: str) -> None:
 @with_id
 @shared_options
 def pause(id: str) -> None:
-    """Pauses a webhook's deliveries. Undelivered changes stay available until history is compacted."""
+    """Pauses a webhook's deliveries.
+
+    Changes made during the pause are delivered after `webhook resume`, if the cluster's history still has them.
+    """
     change(id, "paused", paused=True)
 
 
@@ -125,7 +128,11 @@ def resume(id: str) -> None:
 @with_url
 @shared_options
 def move(id: str, url: str) -> None:
-    """Changes a webhook's URL. The webhook keeps its secret and its progress, and a paused webhook stays paused."""
+    """Changes a webhook's URL.
+
+    The webhook keeps its secret, and continues with the first change that it has not yet delivered. A paused webhook
+    stays paused.
+    """
     change(id, "moved", url=url)
 
 
@@ -133,7 +140,10 @@ def move(id: str, url: str) -> None:
 @with_id
 @shared_options
 def send_test(id: str) -> None:
-    """Sends a signed test request that contains no changes. Exits with 1 unless the target accepts it."""
+    """Sends a signed test request to a webhook's URL.
+
+    The request contains no changes. The command exits with 1 unless the receiver accepts it.
+    """
     with options().connect() as client:
         sent = client.test_webhook(id)
     printer = options().printer

@@ -35,8 +35,9 @@ def xds() -> None:
     "--server",
     type=arguments.text,
     metavar="HOST:PORT",
-    help="A DNS name that resolves to all nodes, or the address of a load balancer, so that running programs fail "
-    "over when their node dies. With TLS, the nodes' certificates must include this name.  [default: the endpoints]",
+    help="A DNS name that resolves to all nodes, or the address of a load balancer. With such an address, a running "
+    "program switches to another node if the node that it uses fails. With TLS, the nodes' certificates must include "
+    "this name.  [default: the endpoints]",
 )
 @click.option(
     "--zone",
@@ -45,11 +46,13 @@ def xds() -> None:
 )
 @shared_options
 def bootstrap(server: str | None, zone: str | None) -> None:
-    """Prints the file that gRPC reads from the path in GRPC_XDS_BOOTSTRAP.
+    """Prints the bootstrap file that tells gRPC programs how to reach this cluster.
 
-    The file contains the endpoints and certificate paths that coordctl itself would use; nothing is sent to the
-    cluster. Only gRPC for Python, C++ and Go uses the certificates. Warns if programs would not fail over when their
-    node dies.
+    Save the output to a file, and set GRPC_XDS_BOOTSTRAP to its path in the programs' environment.
+
+    The bootstrap file contains the endpoints and certificate paths that coordctl itself would use. Only the gRPC
+    libraries for Python, C++ and Go use the certificates. The command does not contact the cluster. It warns if
+    programs that use the file could not switch to another node after a node fails.
     """
     given = options()
     if zone is not None and (fault := label_fault(zone)) is not None:

@@ -164,8 +164,8 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
     type=arguments.text,
     multiple=True,
     metavar="NAME",
-    help="Treat NAME as an application's name, so that order-service.yml, for example, is not read as the "
-    "application `order` with the profile `service`. May be repeated.",
+    help="Declare that NAME is an application, to resolve ambiguous file names. For example, order-service.yml could "
+    "otherwise be read as the application `order` with the profile `service`. May be repeated.",
 )
 @_folder_options
 @shared_options
@@ -180,8 +180,8 @@ def push(
 ) -> None:
     """Uploads the documents in DIR in one transaction. DIR has the layout of a Spring Cloud Config repository.
 
-    Prints the differences first. Nothing changes if a file is invalid, or if somebody changes one of these documents
-    at the same time.
+    The command first prints how the files differ from the stored documents. Nothing changes if a file is invalid, or if
+    somebody changes one of these documents at the same time.
     """
     if prune_all and not prune:
         raise click.UsageError("--all needs --prune")
@@ -358,9 +358,10 @@ def pull(
     exclude: tuple[str, ...],
     dry_run: bool,
 ) -> None:
-    """Saves the documents to DIR, laid out as a Spring Cloud Config repository: the reverse of `config push`.
+    """Downloads the configuration documents to DIR, in the layout of a Spring Cloud Config repository.
 
-    If DIR already has a file for a document, that file is updated. Written files get mode 600.
+    This command is the reverse of `config push`. If DIR already has a file for a document, that file is updated.
+    Written files get mode 600.
     """
     folder = read_folder(directory, exclude)
     with options().connect() as client:

@@ -1,8 +1,8 @@
 """Maps the files of a Spring Cloud Config repository to configuration documents, without I/O.
 
 A name such as `orders-api.yml` is ambiguous: it can be the application `orders-api`, or the profile `api` of `orders`.
-Spring resolves the ambiguity for each request, which names the application. Coordinator must store the file under one
-key, so it decides from the other files and from the stored documents.
+Spring need not decide in advance, because each request tells it the application's name. Coordinator must store the file
+under one key, so it decides from the other files and from the stored documents.
 """
 
 from __future__ import annotations
@@ -151,7 +151,10 @@ def _likely_owner(
 
 
 def _profile_of(path: PurePosixPath, owner: Owner) -> str:
-    """Returns the profile of a file. If its name has none, the innermost folder such as `prod/` decides."""
+    """Returns the profile of a file.
+
+    If the file's name has no profile, it comes from the innermost folder that is named after one, such as `prod/`.
+    """
     folders = [name for name in path.parts[:-1] if name in USUAL_PROFILES]
     return folders[-1] if folders and owner.profile == DEFAULT_PROFILE else owner.profile
 
@@ -182,7 +185,9 @@ def name_files(
 ) -> dict[Place, PurePosixPath]:
     """Chooses a path for each document that has no file yet.
 
-    `match_files` maps each path back to its document, whether the folder is pushed to this cluster or to an empty one.
+    The paths are chosen so that a later push maps each file back to its document, in this cluster or in an empty one.
+    Files go into the top folder. If a name would be ambiguous there, the application gets a subfolder. `beside` has the
+    existing files.
 
     The paths are in the top folder, unless a name could be misread there. `beside` has the existing files.
     """

@@ -62,7 +62,8 @@ def _granted(client: Client) -> set[str]:
     for role in client.auth_status().roles:
         with contextlib.suppress(PermissionDenied, NotFound):
             for permission in client.get_role(role).permissions:
-                # If the permission is for an application's prefix, this suffix makes a key that `place_of` can parse.
+                # `place_of` parses whole keys, not prefixes. Append a dummy profile and name to find out which
+                # application, if any, the permission is for.
                 if place := place_of(permission.key + b"default/name"):
                     found.add(place.application)
     return found

@@ -28,7 +28,10 @@ from coordinator_client._transport.mailbox_sync import Mailbox
 from coordinator_common.standard_streams import drop_output
 
 FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2 SIGWINCH SIGALRM SIGABRT SIGPWR")
-"""Signals that go only to the command itself. They make a server reload or report, but would kill its workers."""
+"""Signals that go only to the command itself.
+
+A server may handle such a signal, for example by reloading its settings, while its worker processes would die of it.
+"""
 REQUESTS_TO_END = (signal.SIGTERM, *FROM_KEYBOARD)
 
 POLL_S = 0.1
@@ -89,8 +92,8 @@ class Child:
         `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
 
         `variables` are added to the environment. All processes get SIGTERM when `may_run` returns False or the command
-        has ended, and SIGKILL `kill_after_s` seconds later. A SIGTERM from outside is only passed on; following it with
-        SIGKILL is left to its sender.
+        has ended, and SIGKILL `kill_after_s` seconds later. If another program sends SIGTERM to coordctl, the signal is
+        passed on, but no SIGKILL follows.
 
         `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
         process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGTERM
@@ -139,8 +142,8 @@ class Child:
             ) as job,
             job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
         ):
-            # Handle pending signals before sparing any daemon, because the command's exit can be reported before the
-            # signal that caused it.
+            # If only daemons remain, handle the pending signals before leaving the loop. The command's exit can be
+            # reported before the stop signal that caused it, and that signal means that the daemons must end too.
             while not job.has_ended() or (job.survivors and self._signals):
                 self._step(job, control)
             interrupted = control is not None and control.was_interrupted()
@@ -184,8 +187,8 @@ class Child:
         self._end_if_due(job, control)
         if control and resume:
             if stopped_by in job_control.NEEDS_TERMINAL:
-                # Avoid a busy loop: without a shell, this process is not stopped, and the resumed command would stop
-                # again at once.
+                # Normally this process stays stopped until a shell resumes it. Without a shell it is not stopped, and
+                # the command stops again as soon as it is resumed. Sleep, so that this does not become a busy loop.
                 time.sleep(POLL_S)
             control.resume()
 
@@ -193,8 +196,8 @@ class Child:
         self._received.add(number)
         reached_our_group = self._group_signals.take(number)
         if number in REQUESTS_TO_END:
-            # A signal to the group has already reached the command, which may have reacted by starting a daemon. Only
-            # processes that started before the signal lose their protection as daemons.
+            # A stop signal also ends the daemons that were running when it was sent. If it was sent to the whole group,
+            # the command already has it, and may have reacted by starting a new daemon. That daemon may live on.
             sent_after_s = self._group_signals.quiet_s if reached_our_group else math.inf
             ran = self._ran_at[number] = job.processes()
             job.never_spare(each for each in ran if each.started_by_s <= sent_after_s)
@@ -240,8 +243,8 @@ class Child:
             if not self._terminated:
                 self._terminated = self._terminated_other_groups = True
                 job.terminate()
-        # After a SIGTERM from outside, the command first gets the chance to shut down its other process groups in the
-        # order that it chooses.
+        # A forwarded SIGTERM does not reach descendants in other process groups, so that the command can shut them down
+        # in its own order. Signal them only once the command has exited or the run is cut short.
         if (self.cut_short or lingered) and not self._terminated_other_groups:
             self._terminated_other_groups = True
             job.terminate_other_groups()

@@ -1,4 +1,7 @@
-"""Keeps the environment variables that coordctl and Python set for themselves away from the commands coordctl runs."""
+"""Provides the original environment for the commands that coordctl runs.
+
+coordctl and Python set some variables for their own use, and those commands should not inherit them.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,12 @@
 """Distinguishes signals sent to the whole process group, such as Ctrl-C, from signals sent to this process alone.
 
 A command in the same group has already received a signal to the group, so coordctl must not forward it again. But a
-signal does not say where it was sent. So coordctl runs an idle `cat` in the group with all signals blocked, and Linux's
-/proc shows which signals are pending for that `cat`. Linux signals the newest member of a group first, so `cat` has the
-signal before coordctl does. The helper is not a Python process, so that a signal to all processes named `python` does
-not reach it.
+process can't tell whether a signal was sent to it alone or to its group. So coordctl runs an idle `cat` in the group
+with all signals blocked, and Linux's /proc shows which signals are pending for that `cat`. A signal that is pending
+there was sent to the group.
+
+Linux signals the newest member of a group first, so `cat` has the signal before coordctl does. The helper is not a
+Python process, so that a signal to all processes named `python` does not reach it.
 """
 
 from __future__ import annotations

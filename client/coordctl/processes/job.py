@@ -35,7 +35,7 @@ class Job:
         self._events = queue.SimpleQueue[tuple[str, int]]()
         self._keeper_ended = False
         self._ending: set[int] = set()
-        """Processes that were told to end. They don't count as daemons when their parent ends first."""
+        """The processes that `terminate` has signalled. They are not spared as daemons, even if they become orphans."""
         self._stopped: set[int] = set()
         """The process ids and session ids of the processes that were passed to `never_spare`."""
         self.id = 0
@@ -154,7 +154,10 @@ class Job:
 
 
 def _as_bytes(text: str) -> str:
-    """Returns a string's bytes decoded as Latin-1, because the keeper's Python may use another encoding."""
+    """Returns a string with one Latin-1 character for each byte of `text`.
+
+    This form carries the exact bytes through JSON to the keeper, whose Python may use another encoding.
+    """
     return os.fsencode(text).decode("latin-1")
 
 

@@ -76,7 +76,8 @@ class JobControl:
         had_terminal = self._pass_terminal(self._job.id, os.getpgrp())
         if not (had_terminal or needs_terminal or suspending):
             return False
-        # Stop the whole group if the terminal caused the stop, as it would have stopped the script or pipeline too.
+        # If the terminal stopped the command, as with Ctrl-Z, stop our whole process group. That group has the calling
+        # script or pipeline, which the terminal would have stopped too if the command ran without coordctl.
         _signal_own(signal.SIGTSTP, signal.SIG_DFL, whole_group=not suspending)
         return True
 

@@ -1,8 +1,8 @@
 """The keeper: a process between coordctl and a command, which ends the command's descendants if coordctl can't.
 
-The keeper kills the descendants when its socket to coordctl closes, which happens however coordctl dies. It also ends
-them at a deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process group, so
-it is not stopped or killed together with that group. It runs without site-packages.
+The keeper kills the descendants when its socket to coordctl closes. The socket closes no matter how coordctl dies. It
+also ends them at a deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process
+group, so it is not stopped or killed together with that group. It runs without site-packages.
 
 Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
 the arguments of `_start`. The keeper sends pairs of an event name and a number, such as a process id, a wait status or
@@ -55,8 +55,10 @@ def _start(
         words = [os.fsdecode(each.encode("latin-1")) for each in command]
         variables = dict(each.encode("latin-1").split(b"=", 1) for each in environment)
         os._exit(die_with_parent.main(words, variables))
-    # A group only has job control while one of its processes has a parent in another group of the same session. The
-    # keeper must be that parent for a new group, and must not become such a parent for the caller's group.
+    # Job control only works for a process group that is not orphaned, which means that one of its processes has a
+    # parent in another group of the same session. If the command gets a new group, the keeper stays in the session to
+    # be that parent. Otherwise the keeper leaves the session, so that it does not change whether the caller's group is
+    # orphaned.
     if own_group:
         os.setpgid(pid, pid)
         # Hand over the terminal before the command runs. Doing so later would also need a SIGCONT, which could undo a

@@ -139,7 +139,7 @@ class _Loader:
         self._sequences: dict[bytes, int] = {}
         self._root = b""
         self._parent_acl: tuple[AclEntry, ...] = ()
-        """The ACL of the selection's parent key. That key is not selected, but its folder is, and needs the ACL."""
+        """The ACL of the key `/a` if the prefix `/a/` is selected. The folder item `/a/` needs this ACL."""
         self._locks: dict[bytes, int] = {}
         """The sessions of the included keys that Consul's clients have locked."""
         self._releasing: set[bytes] = set()

@@ -65,15 +65,16 @@ _delete = click.option(
 _whole_prefix = click.option(
     "--whole-prefix",
     is_flag=True,
-    help="Let --delete remove keys anywhere below the destination prefix, even if the source file covers only a part "
-    "of that prefix, or the destination is the whole store.",
+    help="Let --delete remove keys anywhere below the destination prefix. Without this option, --delete is limited "
+    "to the part of that prefix that the source file covers. The option is also needed if the destination is the "
+    "whole store.",
 )
 _to = click.option(
     "--to",
     type=arguments.key,
     shell_complete=completion.keys,
     metavar="PREFIX",
-    help="Rename the keys: replace the prefix by which they were selected with this prefix.",
+    help="Rename the keys by replacing their source prefix with this prefix.",
 )
 
 
@@ -185,7 +186,7 @@ def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
 def export(
     prefix: bytes, file: str, revision: int, from_file: str | None, to: bytes | None, as_csv: bool
 ) -> None:
-    """Writes all keys with a prefix to FILE or standard output, as they are at one revision.
+    """Writes a consistent snapshot of all keys with a prefix to FILE or standard output.
 
     The export includes ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left out.
     FILE appears only when it is complete. Exits with 3 if there are no such keys.
@@ -218,9 +219,10 @@ def export(
 
 
 def _stated_part(source: Source) -> bytes:
-    """Returns the part of a source file's declared prefix that extends beyond the selected prefix.
+    """Returns the rest of the prefix that a source file declares, after the selected prefix.
 
-    A copy of an export must not claim to cover more keys than the original did.
+    For example, selecting `/a/` from an export of `/a/b/` gives `b/`. The new export then declares `/a/b/` too, because
+    it must not claim to cover more keys than the original did.
     """
     if not isinstance(source, FileKeys) or not source.coverage.stated:
         return b""
@@ -328,8 +330,8 @@ def cp(
     """Copies a key, or all keys below FROM if both FROM and TO end with a slash. All keys are read at one revision.
 
     The copies keep their ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left
-    out. With --revision, TO may equal FROM, which restores the keys from that revision. If the command is interrupted,
-    run it again.
+    out. To restore keys to an earlier state, give --revision and use the same path as FROM and TO. If the command is
+    interrupted, run it again.
     """
     if overwrite and skip_existing:
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
@@ -369,9 +371,10 @@ def mv(
 
     The keys keep their ZooKeeper ACLs, Consul flags and sequence counters.
 
-    Nothing is changed if any key can't be moved. Keys are moved a few hundred at a time, and no key is deleted before
-    its copy is written. Keys that other clients write during the move stay in place and are reported, and the exit code
-    is 1. In that case, or after an interruption, run the command again.
+    The command first checks all keys, and changes nothing if any of them can't be moved. The keys are then moved a few
+    hundred at a time, and no key is deleted before its copy is written. Keys that other clients write during the move
+    stay in place and are reported, and the exit code is 1. In that case, or after an interruption, run the command
+    again.
     """
     selection, target = _selections(old, new)
     with _Places() as places:

@@ -25,8 +25,9 @@ def differences(old: Item, new: Item) -> list[str]:
     """Returns the names of the attributes that differ, ignoring versions, times and counters that only advanced."""
     a, b = old.details, new.details
     x, y = a.znode or NO_ZNODE, b.znode or NO_ZNODE
-    # Some metadata is only compared if both sides report it. A folder has znode metadata only while the znode has
-    # children, and a container reports its counter only while it has no children.
+    # Some ZooKeeper metadata is not always reported, and its absence must not count as a difference. A folder has znode
+    # metadata only while the znode has children. A container znode reports its sequence counter only while it has no
+    # children.
     both = a.znode is not None and b.znode is not None
     found = {
         "value": old.value != new.value or (both and x.null != y.null),

@@ -26,9 +26,13 @@ PAGE_SIZE_BYTES = 512 * 1024
 ATTEMPTS_MAX = 3
 """The maximum number of times that a page is sent if its replies are lost."""
 VERSIONS_SEARCHED = 20
-"""How many changes of a key are searched for the write whose reply was lost."""
+"""After a lost reply, this many of a key's latest changes are searched to see whether the write was applied."""
 REVERSAL_PAGES = 3
-"""How many normal pages it takes to undo one page of a move: one each for the writes, the deletes and the folders."""
+"""How many times larger than usual a page may be if it both writes and deletes keys.
+
+Undoing one page of a move needs this much room: up to one page each for the restored keys, the deleted copies and the
+folders.
+"""
 
 Outcome = pb.WriteSubtreeResponse.Outcome
 SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
@@ -69,7 +73,10 @@ class Mover:
     revisions: list[int] = field(default_factory=list)
     """The list to which the mover adds each revision in which it changed keys."""
     planned: Callable[[bytes], Change | None] = lambda key: None
-    """In a dry run, looks up the planned change of a key, which an earlier page of a real run would have made."""
+    """Returns the planned change of a key, or None.
+
+    A dry run writes nothing, so each page must also carry the changes of earlier pages that it depends on.
+    """
     scale: int = 1
     """How many times larger than usual a page may be."""
 
@@ -119,7 +126,9 @@ class Mover:
     def _written(
         self, page: Sequence[Change], since: int
     ) -> tuple[dict[bytes, Outcome], set[bytes]]:
-        """Finds the revisions after `since` that contain only this page's changes, and adds them to `revisions`.
+        """Searches history for earlier attempts to write this page that were applied after revision `since`.
+
+        A revision counts as such an attempt if all its changes belong to the page. It is then added to `revisions`.
 
         Returns the outcome for each key in those revisions, and the keys that were changed again afterwards.
         """
@@ -183,8 +192,8 @@ class Mover:
 
     def _prerequisites(self, above: Sequence[Change], page: Sequence[Change]) -> list[Change]:
         """Returns the planned changes that the server must also see to judge a page in a dry run."""
-        # Include the key of each folder's znode, because the server compares the folder's ACL with the ACL that this
-        # key will get.
+        # The folder `/a/` and the key `/a` describe the same znode, and the server compares their ACLs. So include the
+        # planned change of that key.
         folders = (each.item for each in (*above, *page) if each.item.is_folder)
         parents = (
             self.planned(each.key[:-1])
@@ -222,7 +231,8 @@ class Mover:
         if any(each.outcome != SAME for each in keys):
             return [revision]
         if keys and self.move:
-            # Ask history, because the outcome SAME does not show whether the key's origin was deleted.
+            # The outcome SAME only says that the destination already had the value. The move may still have deleted the
+            # source key, so look for that delete in history.
             request = pb.ListChangesRequest(revision=revision, prefix=keys[0].change.origin)
             with suppress(errors.Compacted):
                 found = self.cluster.ask(LIST_CHANGES, request).keys
@@ -254,12 +264,13 @@ def _message(change: Change) -> pb.SubtreeChange:
 def _pages(
     changes: Iterable[Change], items_max: int = 0, skip: int = 0, scale: int = 1
 ) -> Iterator[tuple[list[Change], list[Change]]]:
-    """Yields each page, preceded by the folders from earlier pages that contain its first item.
+    """Splits changes into pages, and yields a pair `(above, page)` for each.
 
-    The first `skip` changes count as folders from earlier pages.
+    `above` has the folders that contain the page's first item, but were part of earlier pages. The first `skip` changes
+    count as such folders.
 
-    No page ends between a folder and its first item: the znode of a folder exists only while it has a child, and must
-    have its ACL from the start.
+    A folder is always in the same page as its first item. Writing that item creates the folder's znode, which must have
+    its ACL from the start.
     """
     folders: list[Change] = []
     above: list[Change] = []

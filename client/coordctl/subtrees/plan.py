@@ -91,7 +91,8 @@ class Plan:
         for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))
             for results in writer.run(each.change for each in batch):
-                # Store the judged result for deletes, so that `write` skips any delete that counts as failed.
+                # The command may count a delete as failed although the cluster accepts it. Store the command's verdict,
+                # so that `write` skips such a delete.
                 page = [(each.change.delete and self._judged(each)) or each for each in results]
                 self._note_failures(page)
                 for change, outcome, note in page:
@@ -127,7 +128,8 @@ class Plan:
 
     def _rehearsals(self) -> Iterator[tuple[int, Mover, Iterator[Result]]]:
         yield from self._batches()
-        # If deletes will be skipped, check the writes of their stages again, without the space that they would free.
+        # If a write was refused, the deletes will be skipped and will free no space. So check whether the other writes
+        # of their stages still fit without them.
         for stage in filter(self._is_mixed, sorted(self.stages) if self.incomplete else ()):
             writer = replace(self._writer, origin_revision=self.stages[stage])
             yield stage, writer, self._read(stage, "NOT removes", False)

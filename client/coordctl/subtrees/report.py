@@ -119,10 +119,12 @@ class Report:
 
     @contextmanager
     def writing(self) -> Iterator[Callable[[], None]]:
-        """Wraps the block that writes. Afterwards prints the undo command, and the progress if the block failed.
+        """Wraps a block that writes keys, and afterwards prints the command that undoes the writes.
 
-        Ctrl-C is postponed until the block calls the yielded function, because the undo command needs the revision from
-        each page's reply.
+        If the block fails, it also prints how many keys were done.
+
+        Ctrl-C is postponed until the block calls the yielded function. Interrupting a request would lose its reply, and
+        the undo command needs the revision in that reply.
         """
         try:
             with nullcontext(lambda: None) if self.dry_run else postponing_interrupt() as check:

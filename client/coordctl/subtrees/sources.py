@@ -70,7 +70,10 @@ class Source(Protocol):
         ...
 
     def placed(self, selection: Selection) -> Selection:
-        """Resolves a key or prefix that the user typed. Only a Consul export changes it; see `FileKeys.placed`."""
+        """Returns the full key or prefix for a name that the user typed.
+
+        The name is returned unchanged unless the source is a Consul export; see `FileKeys.placed`.
+        """
         ...
 
 

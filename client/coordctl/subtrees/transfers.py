@@ -36,7 +36,10 @@ _WRITES, _DELETES = range(2)
 
 
 def lasting(source: Source, target: bytes, report: Report | None = None) -> Iterator[Item]:
-    """Yields a source's items under the prefix `target`. Items of kinds that are not copied are only counted."""
+    """Yields a source's items, renamed to start with the prefix `target`.
+
+    Items that are never copied, such as keys that belong to a session, are skipped and counted in `report`.
+    """
     done = 0
     for item in source.items():
         done += not item.is_folder
@@ -142,15 +145,16 @@ class Transfer:
     def _check(self, plan: Plan) -> set[mover.Outcome]:
         """Checks a plan.
 
-        If a permission error suggests a grant for the first key, the suggestion is widened to a folder that contains
-        all planned keys.
+        A permission error may suggest a `role grant` command for the first key alone. This method rewrites the
+        suggestion to name a folder that contains all planned keys, so that one grant is enough.
         """
         try:
             return plan.check()
         except errors.PermissionDenied as error:
             first, last = plan.bounds()
             folder = first[: first.rfind(b"/") + 1]
-            # Don't widen further for a file: it may have unrelated folders, whose common parent would grant too much.
+            # Go up to the keys' common parent only if the source is a cluster. A file may hold unrelated folders, and a
+            # grant for their common parent would allow too much.
             while isinstance(self.source, ClusterKeys) and not last.startswith(folder):
                 folder = folder[: folder.rfind(b"/", 0, -1) + 1]
             if first != last and last.startswith(folder):
@@ -247,7 +251,8 @@ class Transfer:
         )
         refusals = set[mover.Outcome]()
         for page in remover.run(deletes):
-            # Count SAME with a note as a refusal. The cluster replies that way if it keeps the znode of a lock in use.
+            # The cluster does not delete the znode of a lock that is in use, and replies with the outcome SAME and a
+            # note. Count that reply as a refusal.
             refused = [
                 each._replace(outcome=mover.REFUSED) if each.outcome == mover.SAME else each
                 for each in page

@@ -41,10 +41,12 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
     Restored keys get their ZooKeeper ACLs, Consul flags and sessions back. Locks, and keys whose session has ended, are
-    not restored. A key with a TTL that has not expired gets its full TTL again, if the node still remembers that TTL.
+    not restored. A key with a TTL is restored if it was deleted less than one TTL ago, and its TTL then starts over.
+    This works only while the node still remembers the TTL.
 
-    Keys that were changed again later are left alone and reported, and the exit code is 1. Nothing is deleted if a key
-    can't be restored. If the command is interrupted, run it again.
+    If a later revision has changed a key again, the command leaves that key as it is, reports it, and exits with 1. If
+    any key can't be restored, the command deletes no keys, so that undoing a move can't lose a value. If the command is
+    interrupted, run it again.
     """
     if 0 in revisions:
         raise click.UsageError("there is no revision 0")
@@ -99,8 +101,9 @@ _decode_item = msgspec.msgpack.Decoder(Item).decode
 class _Reversal:
     """Finds the state of each key before the first of several revisions. Methods raise CoordinatorError.
 
-    History does not record moves. So if key A was deleted and key B got the same value, A is restored before B loses
-    that value. Equal values affect only the order of the writes.
+    History records a move only as a delete and a write. So if key A was deleted and key B got the same value, B may
+    hold the only copy of that value, and A is restored before B is reverted. This guess affects only the order of the
+    changes.
     """
 
     def __init__(
@@ -224,8 +227,8 @@ class _Reversal:
     def fill_plan(self) -> None:
         """Plans one change for each key, and reports the keys that are left out."""
         (count,) = self._sql("SELECT count(*) FROM keys").fetchone()
-        # Znodes need a stage for each revision, because the cluster looks up all ACL password hashes of a page at a
-        # single revision.
+        # If there are znodes, undo each revision in a separate stage. The cluster restores the password hashes in their
+        # ACLs from history, and one request can name only one revision to read them from.
         at_once = count < mover.PAGE_ITEMS and not self._has_znodes
         plan, folders, done = self._plan, list[tuple[int, Item]](), 0
         for revision, encoded in self._sql(
@@ -254,7 +257,8 @@ class _Reversal:
             key = _decode_key(encoded)
             self._report.advance(done := done + key.created, count, "planned ")
             if key.created and self._can_undo(key):
-                # Each page of a move is undone in one revision, so the store needs no additional space.
+                # Delete a moved key's copy in the same stage that restores its original, so that the store never needs
+                # space for both.
                 early = last_stage <= self._last and self._may_be_moved(key, key.last)
                 stage = min(key.last, last_stage) if early else last_stage
                 plan.add(Change(Item(key.key, b""), True, key.last), stage)
