@@ -1,8 +1,9 @@
 """Builds certificate chains and checks their validity dates and key usage, for nodes, agents and the library.
 
 OpenSSL verifies the peer's certificate in each full handshake. This module applies the same rules where there is no
-such handshake: to a program's own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA
-file is a trust anchor. `Authorities.up_to_roots` describes the one exception.
+such handshake: when a program loads its own certificate files, when a TLS session is resumed, and when certificates are
+checked for warnings. As in etcd, every certificate in a CA file is a trust anchor. `Authorities.up_to_roots` describes
+the one exception.
 
 A parameter named `shown` holds the certificates that a program presents in a handshake, with its own certificate first.
 """
@@ -42,10 +43,10 @@ class Authorities:
     safe only for a program's own files.
     """
     up_to_roots: bool = False
-    """Whether a peer's chain is verified up to its root if the file has the whole chain.
+    """Whether verification of a peer's chain continues past the first trusted certificate, up to the root CA.
 
-    If so, the validity dates and constraints of all CAs in that chain apply. The `rootless` certificates remain trust
-    anchors.
+    If so, the validity dates and constraints of all CAs in the chain apply. Verification still stops at a trusted
+    certificate whose root is missing from the CA file (see `rootless`).
     """
 
     @cached_property
@@ -77,7 +78,8 @@ class Authorities:
     def needed_of(self, shown: Chain) -> list[Certificate]:
         """Returns the part of a presented chain that a peer needs if it trusts these CAs.
 
-        That part ends below the first trusted root, so it leaves out a cross-signed copy of the root.
+        That part ends with the first certificate that a trusted root CA has issued. Later certificates, such as a
+        cross-signed copy of that root, are left out.
         """
         chain = as_sent(shown)
         for length, link in enumerate(chain, 1):
@@ -98,8 +100,8 @@ class Authorities:
             if issuer is None:
                 break
             chain.append(issuer)
-            # A CA that changes its key appears twice in a chain. Allowing each name at most twice limits the number of
-            # signatures that a peer can make us verify.
+            # Allow each subject name at most twice, to limit the number of signatures that a peer can make us verify.
+            # Once would be too strict: a CA that changes its key appears with both its old and its new key.
             if sum(each.subject == issuer.subject for each in chain) > 1:
                 intermediates = [each for each in intermediates if each.subject != issuer.subject]
         return chain

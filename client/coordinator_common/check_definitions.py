@@ -29,8 +29,8 @@ LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 ALIAS_INTERVAL_S = 30.0
 """The interval of an alias check.
 
-An alias check runs whenever the instance that it copies changes. The interval only matters if the result could not be
-written after such a change.
+An alias check copies the health of another instance, and runs whenever that instance changes. The periodic run is only
+a retry, in case the check's result could not be written after such a change.
 """
 
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")

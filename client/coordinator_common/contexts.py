@@ -85,7 +85,8 @@ def chosen_context(chosen: str = "", *, has_endpoints: bool = False) -> Context:
     """Returns the context that applies. If no endpoints are configured, the result has the default endpoints.
 
     `has_endpoints` says that the caller was given endpoints explicitly. The current context applies only if neither the
-    caller nor the environment gives endpoints, so that its certificate and user are never sent to another cluster.
+    caller nor the environment gives endpoints. Given endpoints may belong to another cluster, which must not receive
+    that context's certificate and user.
     """
     chosen = chosen or os.environ.get(CONTEXT_VARIABLE, "")
     endpoints = os.environ.get(ENDPOINTS_VARIABLE)
@@ -111,7 +112,7 @@ class Target:
 
 
 def find_target(chosen: str = "") -> Target:
-    """Returns the target that `coordctl` uses if `--context` is its only option. Raises InvalidArgument."""
+    """Returns the cluster that `coordctl --context CHOSEN` would connect to. Raises InvalidArgument."""
     context = chosen_context(chosen)
     endpoints, needs_tls = without_schemes(context["endpoints"])
     return Target(endpoints, tls_of(context) or (Tls() if needs_tls else None), context.get("user"))

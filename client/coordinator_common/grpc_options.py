@@ -13,8 +13,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.http2.ping_timeout_ms", 3_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
-    # A fixed window bounds what a stream buffers for a slow reader. The default window of grpcio grows with the
-    # round-trip time.
+    # Use a fixed flow-control window, to limit how much a stream buffers for a slow reader. By default, grpcio lets the
+    # window grow with the round-trip time.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 4 * 1024 * 1024),
     ("grpc.initial_reconnect_backoff_ms", 50),
@@ -25,7 +25,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
 )
 
 LEFT_CHANNELS_MAX = 4
-"""How many replaced channels stay open for their remaining streams. Beyond this number, the oldest is closed."""
+"""How many old channels may stay open after reconnects, so their streams can finish. The oldest is closed first."""
 
 
 def for_reconnect(

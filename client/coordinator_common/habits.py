@@ -175,7 +175,7 @@ TABLE: dict[str, dict[str, str]] = {
 }
 """For each foreign program, its commands and flags, each with the counterpart in Coordinator.
 
-A flag that follows a command applies only to that command. A flag that stands alone applies to all commands.
+An entry such as `put --lease` applies only to the command `put`. An entry such as `--rev` applies to all commands.
 """
 # fmt: on
 
@@ -216,9 +216,9 @@ def for_flag(flag: str, words: Sequence[str]) -> Habit | None:
 
 
 def _for_command(words: Sequence[str], known: int) -> Habit | None:
-    """Returns the row of the longest command with which `words` begin, or None.
+    """Returns the row of `TABLE` whose command matches the most words at the start of `words`, or None.
 
-    The command must be longer than `known`, the number of words that click has recognised as our own commands.
+    Click has recognised the first `known` words as a valid command of this program, so a match must have more words.
     """
     found = (
         each
@@ -235,7 +235,7 @@ def _options_of(context: click.Context) -> set[str]:
 
 
 def _answers(error: click.UsageError, failed: click.Context, arguments: Sequence[str]) -> list[str]:
-    """Returns a sentence for the command and for each flag that belongs to another program."""
+    """Returns a hint on what to type instead, for each command or flag of etcd or Consul in the command line."""
     root, words = failed.find_root(), list(takewhile(lambda word: word != "--", arguments))
     while words and words[0].partition("=")[0] in _options_of(root):
         del words[: 1 if "=" in words[0] else 2]
@@ -252,7 +252,7 @@ def _answers(error: click.UsageError, failed: click.Context, arguments: Sequence
 
 
 class KnowsHabits(click.Group):
-    """A click group that answers usage errors from `TABLE`, where click would only suggest a similar spelling."""
+    """A click group that suggests the counterpart from `TABLE` when a user types an etcd or Consul command."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.meta[__name__] = tuple(args)

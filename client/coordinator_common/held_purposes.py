@@ -41,7 +41,8 @@ class Covered(NamedTuple):
 def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
     """Yields the purposes that the held permissions cover completely.
 
-    It yields None for each step that finds no purpose, so that a node can yield to the event loop between steps.
+    It also yields None for each permission that matches no purpose. This lets a node pause a long search and run other
+    tasks.
     """
     left = dict(held)
     for purpose in PURPOSES:
@@ -66,7 +67,7 @@ def _with_part(purpose: Purpose, keys: Keys, held: Held, layout: Layout) -> Cove
 
 
 def added_to(held: Held, parts: Held) -> dict[Keys, str]:
-    """Returns the permissions to grant for the parts of a purpose, widened so that the role loses no access."""
+    """Returns the permissions in `parts`, each combined with the access that the role already has to its keys."""
     return {keys: both(held.get(keys, access), access) for keys, access in parts.items()}
 
 
@@ -88,10 +89,13 @@ def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
 def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
     """Yields the key ranges to revoke when a purpose is taken from a role.
 
-    It skips ranges that the role lacks, and shared ranges that the role still needs for another purpose. Nothing is
-    revoked if the role's access to the unshared ranges differs from the access that the purpose grants, because those
-    permissions were then granted for another reason. None is yielded between steps, so that a node can yield to the
-    event loop.
+    It skips ranges that the role lacks. `shared` are the ranges that don't depend on the name for which the purpose was
+    granted. They are skipped if the role still needs them for another purpose.
+
+    The role may have the remaining ranges, but each with a different access than the purpose grants. They were then
+    granted for another reason, so nothing is revoked.
+
+    It also yields None now and then, which lets a node pause a long search and run other tasks.
     """
     own = [keys for keys in parts if keys in held and keys not in shared]
     if own and all(held[keys] != parts[keys] for keys in own):

@@ -33,7 +33,11 @@ def importing() -> Iterator[None]:
 
 
 def _wait_for_importers() -> None:
-    """Delays a fork during imports, so that the child inherits no module lock that none of its threads can release."""
+    """Delays a fork until other threads have finished their imports.
+
+    An importing thread holds the module's lock. That thread doesn't exist in the child, so the lock would stay held
+    there.
+    """
     give_up_s = monotonic() + FORK_WAIT_S_MAX
     while set(_importers) - {get_ident()} and monotonic() < give_up_s:
         sleep(0.001)

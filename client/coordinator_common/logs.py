@@ -12,8 +12,8 @@ from typing import Any
 postponement = ContextVar[Callable[[Callable[[], None]], None] | None]("postponement", default=None)
 """The function that defers the current thread's log calls, or None if the thread logs directly.
 
-It is set while a thread does work for a waiting caller, which then emits the log records itself. See
-`coordinator_client._process.handover`.
+The library runs some calls in a helper thread while the calling thread waits. The helper sets this variable, so that
+its log records are emitted by the calling thread. See `coordinator_client._process.handover`.
 """
 
 

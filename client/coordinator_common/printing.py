@@ -81,7 +81,8 @@ def read_key(typed: bytes) -> bytes:
 
 def _unquote(whole: bytes, content: bytes) -> bytes:
     if b"\\" not in content or b"\\" in _ESCAPE.sub(b"", content):
-        # `spell_key` didn't write this: it quotes only text that needs an escape, and uses no other escapes.
+        # Keep the text literally if it has no escape sequence, or an unknown one. `spell_key` never produces such text,
+        # so the `$'…'` must be a part of the key itself.
         return whole
     return _ESCAPE.sub(
         lambda found: bytes([int(found[1], 16)]) if found[1] else _MEANINGS[found[2]], content

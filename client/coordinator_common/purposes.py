@@ -44,7 +44,7 @@ class Part(NamedTuple):
 
     @property
     def shared(self) -> bool:
-        """Whether the part covers the same keys whichever name the purpose is granted for."""
+        """Whether this permission's keys don't depend on the option's argument, such as NAME in `--locks NAME`."""
         return "{name}" not in self.pattern
 
     def keys(self, name: str, layout: Layout) -> Keys:
@@ -102,12 +102,12 @@ def _parts(access: str, *patterns: str) -> tuple[Part, ...]:
 
 
 def _named(*roots: str) -> tuple[Part, ...]:
-    """Returns the parts for objects that are stored in one key. They cover NAME and all names beginning `NAME.`."""
+    """Returns the permissions for the objects named NAME or NAME.*, if each is one key below one of `roots`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("", ".*")))
 
 
 def _folders(*roots: str) -> tuple[Part, ...]:
-    """Returns the parts for objects that are stored in a folder. They cover NAME and all names beginning `NAME.`."""
+    """Returns the permissions for the objects named NAME or NAME.*, if each is a folder below one of `roots`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("/*", ".*")))
 
 
@@ -291,12 +291,16 @@ _SUGGESTED = {
 }
 """The purposes that a permission error may suggest granting, by the kind of access that was denied.
 
-A denied reader is not told to ask for write access, except for locks and queues, where reading alone is useless.
+If a read was denied, the error suggests no purpose that also grants write access. Locks and queues are exceptions,
+because they can't be used without writing.
 """
 
 
 def _in_the_way(name: str, layout: Layout) -> str:
-    """Describes the keys of another purpose that a grant of /NAME/ would include; empty if there are none."""
+    """Checks whether an application's prefix /NAME/ would cover the keys of a built-in feature, as /locks/ does.
+
+    Returns a description of those keys, or an empty string if there are none.
+    """
     own = _OWN_KEYS.keys(name, layout)
     for part in (part for each in _OF_AN_APPLICATION for part in each.parts):
         root = Part(READ, part.pattern.partition("{name}")[0]).keys("", layout).key

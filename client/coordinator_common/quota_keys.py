@@ -1,4 +1,4 @@
-"""Quotas, and the keys that store them. As keys, quotas are replicated, backed up and have authors like other data."""
+"""Quotas, and the keys that store them. These are ordinary keys, so they are replicated and backed up."""
 
 from __future__ import annotations
 

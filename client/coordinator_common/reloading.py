@@ -47,8 +47,8 @@ class Certificates:
     def objection_to(self, new: Certificates) -> str:
         """Returns why the `new` files must not replace the files in use, or an empty string if they may.
 
-        A fault in the new files is accepted if the files in use have the same fault. Otherwise, an expired certificate
-        would prevent every change of the CAs.
+        A fault in the new files is accepted if the files in use have the same fault. Without this exception, a program
+        whose own certificate has expired could never reload its CA file.
         """
         if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
             return f"{new.authorities_file}: {loss}"
@@ -86,7 +86,11 @@ class Reloads:
         return True
 
     def disturbance(self) -> str:
-        """Returns an error if a file has changed since `begin`, as OpenSSL may then have loaded unchecked content."""
+        """Returns an error message if a file has changed since `begin`, and otherwise an empty string.
+
+        Our checks and OpenSSL read the files separately. After a change, OpenSSL may have loaded content that wasn't
+        checked.
+        """
         return "" if self._look() == self._stamps else "the files changed while they were read"
 
     def end(self, error: str = "") -> bool:

@@ -1,7 +1,8 @@
 """The keys of revoked certificates, and how a certificate is named in them. docs/reference/keys.md specifies both.
 
 A certificate is identified by its serial number and its issuer, as in a revocation list. A hash of the whole
-certificate would not do: whoever has a certificate can derive another valid ECDSA signature for it.
+certificate would not be safe. Anyone can turn a certificate's ECDSA signature into another valid signature, which
+changes the hash and would evade the revocation.
 """
 
 from __future__ import annotations
@@ -53,8 +54,8 @@ def is_among(id: str, ids: Container[str]) -> bool:
 def is_revocable_issuer(issuer: x509.Certificate) -> bool:
     """Returns whether a CA can be revoked by its serial number, which also revokes all certificates that it signed.
 
-    Only an intermediate CA with a unique serial number can be revoked. Revoking a CA can't be undone, so it must not
-    happen by accident, when a user's certificate with the same serial number is revoked.
+    Only an intermediate CA with a unique serial number can be revoked. A short serial number may also belong to a
+    user's certificate. Revoking that certificate would then revoke the CA by accident, which can't be undone.
     """
     return not issuer.is_root and is_unique(issuer.serial)
 

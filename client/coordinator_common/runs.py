@@ -5,8 +5,8 @@ lost its session. When most instances of a service lose their sessions at once, 
 them for a while, and marks their states as `guarded`.
 
 These pure functions implement the rule in docs/reference/services.md, "The state of an instance", for every way to
-register, in the server and in the client library. Their callers only recognise runs, and read and write keys.
-coordinator/catalog/DESIGN.md has the reasons.
+register, in the server and in the client library. A caller only has to tell which stored definitions its run wrote, and
+to read and write the keys. coordinator/catalog/DESIGN.md has the reasons.
 """
 
 from __future__ import annotations
@@ -28,22 +28,26 @@ from coordinator_common.service_reader import (
 from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
 
 VERSIONS_MAX = 100
-"""How many of the newest versions of each key are searched for a run."""
+"""How many past versions of an instance's keys are searched to find what a run wrote earlier."""
 PRESUMED_MS_MAX = 300_000
-"""If a program does not identify its run, it may still count as the same run for this long after its session ended."""
+"""How long after a session's end a matching registration is assumed to come from the same run.
+
+This applies only to programs whose requests don't show whether they have restarted.
+"""
 STOPPING_STATUSES = ("draining", "critical")
-"""Programs often stop with these statuses. A restarted program that inherited such a status would never get calls."""
+"""The statuses that a program often has when it stops. If it kept one after a restart, it would never get calls."""
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
-"""The state of a run that was told to stop. Its note marks the instance as one that never gets calls again."""
+"""The state of an instance whose program is shutting down. The note tells it apart from a drain that can end."""
 RESUMES = "resumes"
-"""The field of a guarded state that holds a healthy status which an operator set while the instance was guarded.
+"""The JSON field that stores a healthy status which an operator sets while the guard keeps the instance.
 
 That status takes effect only when the run registers again.
 """
 BY_PROGRAM = "by_program"
-"""The field that marks a state which the program itself wrote, to begin maintenance or to end maintenance or a drain.
+"""The JSON field that marks a state change as made by the program itself, and not by an operator.
 
-Unlike the same change by an operator, such a state has no effect on older runs.
+The program sets it when it begins maintenance, or ends maintenance or a drain. An older run with the same instance id
+may register again later. An operator's change can then affect that run's state, but a marked change can't.
 """
 
 _RANK = re.compile(rb',"first_revision":\d+\}\Z')
@@ -108,12 +112,13 @@ class Memory(NamedTuple):
         return any(not each.cause for each in self.later)
 
     def is_presumed_for(self, user: str, now_ms: int, *, deletes: bool = False) -> bool:
-        """Returns whether a program that looks like this run, but may have restarted, is presumed to be this run.
+        """Returns whether to treat a matching registration as this run, when it can't be told from a restart.
 
-        The program is presumed to be this run if nothing has happened to the run's definition. The same holds if the
-        definition was only removed because its session was lost, at most PRESUMED_MS_MAX ago, and `user` had written
-        it. With `deletes`, a plain delete counts like a lost session, because the program deletes its instance in order
-        to register it again.
+        It counts as this run if the run's definition is still stored unchanged. It also counts if `user` wrote that
+        definition, and the loss of its session removed it at most PRESUMED_MS_MAX ago.
+
+        Set `deletes` for programs that update their instance by deleting it and registering it again. An explicit
+        delete then counts like a lost session.
         """
         lost = self.removal in ("SESSION_EXPIRED", "CONNECTION_LOST")
         return not self.later or (
@@ -132,8 +137,8 @@ def recall(
     `definitions` and `states` are the versions of the two keys, the newest first. `is_own` returns whether the run
     wrote a version of the definition.
     """
-    # When the guard keeps an instance, it rewrites the definition in the same revision as the guarded state. Such a
-    # version of the definition is skipped, unless it is the oldest in history.
+    # When the guard keeps an instance, it rewrites the definition in the same revision as the guarded state. The
+    # program didn't write that version, so skip it, unless history has no older version.
     guarded = {each.kv.mod_revision for each in states if parse_state(each.kv.value).guarded}
     later: list[Version] = []
     for version in definitions:
@@ -141,8 +146,9 @@ def recall(
         if by_guard and version is not definitions[-1]:
             continue
         if not version.cause and is_own(version):
-            # A state key without a session outlasts the definition. If the definition was only deleted since, and the
-            # state key still exists, even its newest versions belong to this run.
+            # Normally, only the states written while the run's definition existed belong to the run. But a state key
+            # without a session survives the deletion of the definition. If nobody has registered the id since then, the
+            # later states belong to this run too.
             outlasted = len(later) == 1 and later[0].cause and states and not states[0].cause
             own = states
             if later and not outlasted:
@@ -160,8 +166,8 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
     for version in states:
         state = InstanceState() if version.cause else _state_set(version.kv.value)
         if kept is not None:
-            # `kept` is a drain or maintenance that the guard has marked. If the operator gave no note, the guard added
-            # its own note. In that case, return the previous version, which has no note.
+            # The guard wrote `kept` over a drain or maintenance, and added its own note if there was none. To drop that
+            # note, return this earlier version if it has the same status and no note.
             return state if state == InstanceState(kept.status) else kept
         if state.guarded and state.status == "critical":
             # The guard never overwrites a drain or maintenance with `critical`. So any drain or maintenance in the
@@ -177,7 +183,10 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
 
 
 def _state_set(value: bytes) -> InstanceState:
-    """Returns the state in the value of a state key. For a guarded state, a healthy status in `RESUMES` wins."""
+    """Returns the state in the value of a state key.
+
+    If an operator set a healthy status while the guard kept the instance (see `RESUMES`), the result has that status.
+    """
     state = parse_state(value)
     status = (parse_object(value) or {}).get(RESUMES) if state.guarded else None
     return InstanceState(status, state.note) if status in HEALTHY else state
@@ -197,7 +206,8 @@ def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Ve
         if BY_PROGRAM in (parse_object(new.kv.value) or {}):
             continue
         after = _state_set(new.kv.value)
-        # A new drain does not count, because the later run may have drained itself in order to stop.
+        # If the operator's latest change set maintenance again, the maintenance still applies. The same can't be
+        # concluded from a drain, which the later run may have set itself in order to stop.
         if after.status == status == "maintenance":
             return False
         # The status `unknown` also ends a drain or maintenance, because Eureka's API writes it when a status override
@@ -222,9 +232,9 @@ def state_kept(
     outdated. In these two cases, and if there is no value, the state comes from `run`, the run's history. If history
     has no state, a guarded or restored value is kept only if it is a drain or maintenance.
 
-    `uncertain` means that the program may have restarted, because it sends the same request when it starts. It then
-    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value. Nor does it keep
-    the final drain of a stopping run (see `is_final`), because nobody could end that drain.
+    `uncertain` means that the request doesn't show whether the program has restarted. A restarted program must be able
+    to get calls. So `draining` and `critical` are then not taken from history, or from a guarded or restored value. The
+    drain that a program sets while it shuts down (see `is_final`) is dropped too, because nobody could end it.
     """
     present = None if found is None else _state_set(found)
     if uncertain and any(each and is_final(each) for each in (present, run.state if run else None)):
@@ -266,9 +276,10 @@ class ResultChanges(NamedTuple):
 def result_changes(
     previous: StoredValue | None, definition: bytes, session: int, found: Mapping[str, StoredValue]
 ) -> ResultChanges:
-    """Returns what to do with the results `found` when `definition` is written under `session`.
+    """Returns which stored check results (`found`) to rewrite or delete when `definition` is registered.
 
-    `previous` is the last definition with this id if the same run wrote it. If it is None, all checks begin anew.
+    `session` is the session of the registration. `previous` is the last definition with this id if the same run wrote
+    it. If it is None, all checks begin anew.
     """
     changes = ResultChanges([], [])
     if previous and previous.session == session and not is_successor(previous.value, definition):
@@ -315,10 +326,10 @@ def rank_of(definition: StoredValue) -> int:
 
 
 def has_precedence(rank: int, other: StoredValue, *, guarded: bool) -> bool:
-    """Returns whether a run with this rank, which registers again, takes the id from the definition `other`.
+    """Returns whether a run that registers again may overwrite `other`, another run's definition with the same id.
 
-    The run that started last is listed. `guarded` means that `other` has lost its session and is only kept by the
-    guard. In that case, `other` always loses the id.
+    The run that started last, and so has the higher rank, wins. `guarded` means that `other` has lost its session and
+    is only kept by the guard. In that case, `other` always loses the id.
     """
     return guarded or rank_of(other) < rank
 

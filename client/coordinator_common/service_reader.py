@@ -183,9 +183,9 @@ def parse_result(kv: StoredValue) -> CheckResult:
 def is_current(definition: Mapping[str, Any], instance: Stored, result: CheckResult) -> bool:
     """Returns whether a result is about this instance, and not about an earlier one with the same id.
 
-    A node writes results under the session of the definition. So a result is about an earlier instance if it has
-    another session, or is older than the definition. The result of a TTL check always counts, because the program
-    reports it under a separate session. `definition` is the definition of the check.
+    A node stores each check result under the same session as the instance's definition. So a result is about an earlier
+    instance if it has another session, or is older than the definition. The result of a TTL check always counts,
+    because the program reports it under a separate session. `definition` is the definition of the check.
     """
     return definition.get("kind") == TTL or (
         result.session == instance.session and result.mod_revision >= instance.create_revision
@@ -213,7 +213,9 @@ def check_states(
 
 
 def worst(own: InstanceState, checks: Mapping[str, InstanceState]) -> InstanceState:
-    """Returns an instance's overall state: `own`, from its state key, unless `own` is healthy and a check is worse.
+    """Returns an instance's overall state, given the state in its state key (`own`) and the states of its checks.
+
+    If `own` is healthy and a check is worse, the worst check decides. Otherwise, the result is `own`.
 
     If several checks are equally bad, the note comes from the check whose name sorts first.
     """

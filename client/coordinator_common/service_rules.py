@@ -29,9 +29,9 @@ SETTINGS = "settings"
 NODES = "consul-nodes"
 """The name of a special service. Each of its instances is the record of a machine, with its checks and metadata."""
 MACHINES = "/system/machines/"
-"""A user owns a machine if the user may write the key that consists of this prefix and the machine's portable name.
+"""The prefix that decides who owns a machine. A user owns it if the user may write the key `<prefix><machine>`.
 
-Only the permission matters: no such key is stored.
+`<machine>` is the machine's portable name. Only the permission matters: no such key is stored.
 """
 
 _ROOT = ROOT.encode()
@@ -136,7 +136,7 @@ def split_check_key(key: bytes) -> tuple[str, str, str] | None:
 
 
 def service_of_foreign_key(key: bytes) -> str | None:
-    """Returns the service below whose prefix a foreign key lies, or None if the key is not foreign.
+    """Returns the service name in a foreign key, such as `web` in `/services/web/x`, or None for any other key.
 
     A key is foreign if it is below `/services/<service>/`, but is no definition, state, check result or settings key.
     """

@@ -1,7 +1,7 @@
 """The constants and records of snapshots that both the server and `coordctl`, which reads backups, need.
 
 The server's `consensus/snapshots.py` describes the file, and `state/snapshot.py` the stream in it. Members store these
-records and send them to each other, so a change needs a new version of the state.
+records and send them to each other, so changing a record requires a new version of the state's format.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ FLOOR = b"floor"
 """The name of the counter that stores the floor, which is the starting number for new sequence counters.
 
 Sequential keys get their numbers from a counter of their parent prefix. If a parent has no counter, its numbers start
-at the floor. The name can't collide with a parent, because it does not end with a slash.
+at the floor. The other counters are named after their prefixes, which end with a slash, so none of them can have this
+name.
 """
 CONTAINER = -1
 SYSTEM = "\0system"
@@ -139,7 +140,7 @@ class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
     pzxid: int
     """The revision at which a child was last created or deleted."""
     implied: Znode | None = None
-    """The metadata of the znode itself, while it is only implied by its children and has no key of its own."""
+    """The znode's metadata if it has no key of its own, and exists only because there are keys below it."""
 
 
 class Section(enum.IntEnum):
@@ -158,12 +159,12 @@ class Section(enum.IntEnum):
     FOLDERS = 12
     FORMER_RIGHTS = 13
     DETAILED_KEYS = 11
-    """Takes the place of KEYS in frames in which a key has details, so that other frames are decoded quickly."""
+    """Like KEYS, for frames in which a key has Consul's or ZooKeeper's metadata. Plain KEYS frames decode faster."""
     END = 6
 
 
 class CounterRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The next sequence number of a parent. A snapshot has these records in ascending order of the parent."""
+    """The number that the next sequential key below the prefix `parent` gets. Snapshots sort these by `parent`."""
 
     parent: bytes
     number: int
@@ -183,7 +184,11 @@ class Change(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class DetailedChange(Change, frozen=True, gc=False, array_like=True):
-    """A put of a `DetailedKeyValue`, or the first change of a `ZnodeBatch`. Every change is decoded as this class."""
+    """A change with Consul's or ZooKeeper's metadata.
+
+    It is written for a put of a `DetailedKeyValue`, and for the first change of a `ZnodeBatch`. Readers decode plain
+    changes as this class too.
+    """
 
     flags: int = 0
     lock_index: int = 0

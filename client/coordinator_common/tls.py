@@ -61,7 +61,7 @@ class Tls:
 
 @dataclass(frozen=True)
 class _Loaded:
-    """The TLS files as they were loaded at one time. `reloads` never changes once other threads can see it."""
+    """The result of one load of the TLS files. Threads share it, so `reloads` must be copied before it is changed."""
 
     reloads: Reloads
     files: tuple[bytes | None, ...]
@@ -72,8 +72,9 @@ class CurrentContext:
     """Provides an `SSLContext` that is reloaded when a TLS file changes, so that new connections use the new files.
 
     The class uses no lock, because a forked child, a finalizer or a signal handler could deadlock on it. Instead, each
-    caller that sees a change reads the files itself, and stores the result together with the files' `stat` data. If it
-    stores an outdated result, the next caller notices that and reloads.
+    caller that sees a change reads the files itself, and stores the result together with the files' `stat` data. In a
+    race, an older result may overwrite a newer one. Its `stat` data then doesn't match the files, so the next caller
+    reloads them.
     """
 
     def __init__(self, tls: Tls) -> None:
@@ -88,7 +89,7 @@ class CurrentContext:
         return self._current(force=False).files
 
     def get(self, force: bool = False) -> ssl.SSLContext:
-        """Returns the context for a new connection. Files that can't be used don't replace usable ones.
+        """Returns the context for a new connection. If changed files are invalid, the previous ones stay in use.
 
         With `force`, the files are read again even if they look unchanged.
         """
@@ -117,7 +118,7 @@ class CurrentContext:
 class Secured:
     """The loaded TLS settings.
 
-    `credentials` and `options` are for grpcio. The other fields are for the built-in transport.
+    `credentials` and `options` are for grpcio. The other fields are for the library's own gRPC implementation.
     """
 
     files: tuple[bytes | None, ...]

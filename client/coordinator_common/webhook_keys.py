@@ -24,7 +24,10 @@ class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
     url: str
     secret: str
     owner: str = ""
-    """The user whose permissions decide which events are delivered. It is only trusted in keys that a member wrote."""
+    """The user whose permissions decide which events are delivered.
+
+    A client could put any name here, so the field is only trusted if the cluster itself wrote the key.
+    """
     prefix: bytes | None = None
     key: bytes | None = None
     service: str | None = None

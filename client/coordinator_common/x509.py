@@ -1,7 +1,8 @@
 """Reads the fields of X.509 certificates (RFC 5280, section 4.1), without checking their signatures.
 
-The library does not depend on the package `cryptography`, and the module `ssl` describes only a peer's own certificate.
-A node avoids that package too, as it takes about 10 MiB of memory.
+This parser exists because `ssl` describes only a peer's own certificate, and not the rest of its chain. The package
+`cryptography` could read all of them, but the client library doesn't depend on it, and it would cost a node about 10
+MiB of memory.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The client ids in xDS bootstrap files.
 
-When a node refuses a client because the node's data is stale, the id tells the node whether that client has other
-servers to try.
+An xDS client sends the id from its bootstrap file to the node. The id says how that file lists the servers. So a node
+whose data is stale can tell whether a client that it refuses has another server to try.
 """
 
 ID_WITH_ONE_SERVER = "coordinator-client/one-server"

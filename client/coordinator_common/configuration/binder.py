@@ -1,7 +1,8 @@
 """Merges the properties of several sources into the document that a type expects, as Spring's binder does.
 
-A `Shape` describes what the type expects. An entry is one property of one source, a step is one level of a property's
-name, and a cursor is an entry with the number of its steps that lead to the current node.
+A `Shape` describes what the type expects. An entry is one property of one source. A step is one level of a property's
+name: `db.host` has two steps. The binder walks down the tree of names, and keeps a cursor for each entry. A cursor is
+the entry and the number of its steps that have been consumed so far.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class Binder:
         return value
 
     def _with_words(self, entry: SourceProperty, shape: Shape) -> SourceProperty:
-        """Splits a `.env` variable such as `DB_HOST` into the steps that it names in a shape.
+        """Splits a `.env` variable into steps that match a shape's fields, such as `DB_HOST` into `db` and `host`.
 
         Any other entry is returned unchanged.
         """
@@ -115,7 +116,7 @@ class Binder:
         return value
 
     def _hides(self, own: SourceProperty, below: Cursor, shape: Shape) -> bool:
-        """Returns whether the value of a node itself wins over the first property below the node."""
+        """Returns whether a property such as `db` takes precedence over a property nested in it, such as `db.host`."""
         entry, at = below
         listed = entry.steps[at].kind is Kind.ITEM or (
             bool(shape.items) and entry.steps[at].position is not None
@@ -249,7 +250,7 @@ def _is_directive(cursor: Cursor) -> bool:
 
 
 def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
-    """Returns the field that the next steps name, and the number of those steps (0 if they name no field)."""
+    """Returns the field whose name matches the steps from index `at`, and how many steps match (0 for no field)."""
     for length in range(min(fields.depth, len(steps) - at), 0, -1):
         named = steps[at : at + length]
         for name in (text := key_of(named), text.replace("-", "_")):
@@ -263,15 +264,15 @@ def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
 def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat: bool) -> int:
     """Returns how many steps of an entry, from `at`, form its key in a mapping.
 
-    `known` is the number of steps in the longest matching key that any document has in this mapping. `flat` is whether
-    the entry's format has no nesting, like `.properties`.
+    Documents may write keys with dots in this mapping. `known` is the number of steps in the longest such key that
+    matches the entry. `flat` is whether the entry's format has no nesting, like `.properties`.
     """
     rest = entry.steps[at + 1 :]
     longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
     lengths = list(range(1, longest + 1))
     if values.fields is not None:
-        # Limit the key's length, so that the name of a nested or empty property that matches no field is not mistaken
-        # for a part of the key.
+        # A property's name may end with an unknown field. Keep that field out of the key: end the key where the
+        # document nests deeper, and before the last step of an empty property.
         most = (
             longest
             if flat
@@ -280,7 +281,8 @@ def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat:
         if is_empty(entry.value):
             most = min(most, len(rest))
         lengths = lengths[: max(known, most)]
-    # `main.size: 1` sets the field `size` of the key `main`, if the values have such a field.
+    # Choose the first key length for which the rest of the name fits the type of the mapping's values. For example, if
+    # that type has a field `size`, the key in `main.size: 1` is `main`.
     for length in lengths if values.fields is not None else [known, *lengths]:
         if _fits(entry, at + length, values):
             return length
@@ -306,7 +308,7 @@ def _fits(entry: SourceProperty, at: int, shape: Shape) -> bool:
 
 
 def _steps_of_words(words: list[str], shape: Shape) -> Steps | None:
-    """Returns the steps that the words of a variable stand for in a shape, or None if they name nothing."""
+    """Matches the words of a `.env` variable's name to a shape. Returns the steps, or None if nothing matches."""
     if not words:
         return ()
     if shape.fields is not None:

@@ -31,10 +31,10 @@ def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iter
 
 
 def loses_changes(format: str, began: bytes | None, now: bytes | None, following: bytes) -> bool:
-    """Returns whether the next version of a document lacks a change that was made since its rollout began.
+    """Returns whether finishing a rollout would undo an edit made to the current document during the rollout.
 
     `began` is the document when the rollout began, or None if there was none or it is no longer known. `now` is the
-    current document, or None if it has been deleted. `following` is the next version.
+    current document, or None if it has been deleted. `following` is the version that is being rolled out.
     """
     if now in (began, following):
         return False

@@ -44,7 +44,7 @@ from coordinator_common.files.json_text import read_json
 PARSED_MAX = 64
 """How many parsed documents are cached. Many requests, or many clients in a process, read the same documents."""
 CONTINUED_MAX = 5000
-"""The limit on the continuations of one `.properties` line, which javaproperties parses in quadratic time."""
+"""How often a `.properties` line may be continued with a backslash. Parsing such a line takes quadratic time."""
 BLANKS_MAX = 256
 """The limit on consecutive spaces in a `.env` file, which python-dotenv parses in quadratic time."""
 
@@ -176,7 +176,7 @@ def read_document(
 
     `format` is one of FORMATS. With `as_written`, numbers and booleans come with their original text, for `flatten`.
     """
-    # The flat formats cost more steps, because their parsers are slower.
+    # Charge the work budget more for `.env` and `.properties` files, because their parsers are slower.
     spend(len(content) * (3 if format in TEXT_FORMATS else 1))
     try:
         parts = _READERS[format](content, as_written)
@@ -261,7 +261,8 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
             value, written = value if isinstance(value, Written) else (value, None)
             text = value if isinstance(value, str) else written or ""
             budget.spend(1, len(steps), len(name) + len(text))
-            # Remove an earlier entry first, or the dict would keep its `Name` object, with the old steps.
+            # If the name is repeated, remove the earlier entry first. An assignment would replace only the value, and
+            # keep the old key: a `Name` object that carries the earlier entry's steps.
             found.pop(name, None)
             found[make_name(name, steps, written)] = value
 
@@ -273,7 +274,7 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
 
 
 def _key(key: str, format: str) -> tuple[str, Steps]:
-    """Returns the text and the steps that a key of a document adds to a flat name."""
+    """Returns a document's key as a part of a flat property name: as text, and split into levels (steps)."""
     if format == "toml" and re.search(r"[.\[\]]", key) and not re.fullmatch(r"\[.*\]", key):
         # The TOML parser has already split unquoted keys at their dots, so this key was quoted and is literal.
         return f"[{key}]", (Step(key, Kind.LITERAL),)
@@ -287,7 +288,7 @@ def _key(key: str, format: str) -> tuple[str, Steps]:
 
 
 def merged_name(path: Steps, entry: SourceProperty) -> str:
-    """Returns the name of an entry in a merged tree, where another source may determine the spelling of its keys."""
+    """Returns the name of a property after merging, which may use another source's spelling of the same name."""
     if [step.text for step in path] == [step.text for step in entry.steps]:
         return entry.name
     return make_name(join(path), path)

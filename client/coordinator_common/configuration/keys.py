@@ -28,7 +28,7 @@ FILES = "files/"
 """Single values whose names begin with this prefix are files, not properties."""
 
 FAULTS = "/system/config/faults/"
-"""The prefix under which programs report changes that they can't use. The keys end with `APPLICATION/PROGRAM`."""
+"""The prefix under which programs report an invalid configuration. The keys end with `APPLICATION/PROGRAM`."""
 PROGRAMS = "/system/config/programs/"
 """The prefix under which programs report which version they use. The keys end with `APPLICATION/PROGRAM`."""
 
@@ -56,7 +56,7 @@ class Place:
 
     @property
     def title(self) -> str:
-        """The source name that Spring expects.
+        """The name of this document or value as a property source, in the form that Spring expects.
 
         The name must contain `-PROFILE`, except for the default profile, where that part must be left out.
         """
@@ -76,7 +76,7 @@ def faults_of(application: str) -> str:
 
 
 def programs_of(application: str) -> str:
-    """Returns the prefix of the keys in which the programs of an application report their versions."""
+    """Returns the prefix of the keys in which the programs of an application report their configuration versions."""
     return f"{PROGRAMS}{_encode(application)}/"
 
 

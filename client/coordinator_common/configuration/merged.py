@@ -21,7 +21,7 @@ from coordinator_common.configuration.values import Leaf
 
 
 class Merged:
-    """The merged configuration for a program that gives no settings type, with the origin of each value."""
+    """A program's merged configuration before any conversion to a settings type, with the origin of each value."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Merged:
         return self.sources[entry.rank].locate(entry.name)
 
     def gap_at(self, entry: SourceProperty) -> InvalidDocument:
-        """Returns the error for an entry in a list that lacks elements."""
+        """Returns the error for a list whose indexes have a gap. `entry` is an element of that list."""
         return InvalidDocument(
             f"{self.locate(entry)}: a list is replaced as a whole: give all its elements, from [0] without a gap"
         )

@@ -11,7 +11,10 @@ from typing import NamedTuple, TypeAlias
 NAMES_MAX = 4096
 """How many parsed names are cached. The cache pays off because most changes of a document keep its names."""
 REMEMBERED_LENGTH_MAX = 256
-"""The maximum length of a cached name. A longer word is also not normalised, so it must be spelled exactly."""
+"""The maximum length of a cached name.
+
+It also limits the words whose spellings count as equal (`max-size`, `maxSize`). A longer word must match exactly.
+"""
 
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\[\]]*)\]")
 _NAME = re.compile(r"(?:[^.\[\]]++|\[[^\[\]]*+\])(?:\.[^.\[\]]++|\.?\[[^\[\]]*+\])*+")
@@ -116,7 +119,7 @@ def join(steps: Iterable[Step]) -> str:
 
 
 def key_of(steps: Steps) -> str:
-    """Returns the key of a mapping that consists of these steps."""
+    """Joins several steps into one mapping key, such as `example` and `com` into `example.com`."""
     key = steps[0].text
     for step in steps[1:]:
         # In `filter[name]: 1`, the brackets are a part of the key.

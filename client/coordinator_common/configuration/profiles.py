@@ -86,7 +86,7 @@ def directives_of(part: Properties) -> Directives:
             groups.setdefault(".".join(step.text for step in steps[3:]), []).append(text_of(value))
         elif value != [] or len(steps) == 3:
             found.setdefault(".".join(step.canonical for step in steps), []).append(text_of(value))
-    # Before Spring Boot 2.4, the condition was `spring.profiles`.
+    # Also accept `spring.profiles`, which limited a part to certain profiles before Spring Boot 2.4.
     legacy = [each for each in found.get("spring.profiles", ()) if each] or None
     platform = "".join(found.get("spring.config.activate.oncloudplatform", ()))
     return Directives(
@@ -110,7 +110,7 @@ def is_condition(name: str) -> bool:
 
 
 def chooses_profiles(name: str) -> bool:
-    """Returns whether a property activates profiles, other than through a group."""
+    """Returns whether a property is one of `spring.profiles.active`, `.default` and `.include`."""
     return ".".join(_words(name)) in (_ACTIVE, _DEFAULT, _INCLUDE)
 
 

@@ -15,7 +15,7 @@ Stored = tuple[bytes, bytes, int]
 
 
 class Version(msgspec.Struct, frozen=True):
-    """Identifies a state of an application's keys by their newest revision and their number.
+    """Identifies a version of an application's configuration by its newest revision and its number of keys.
 
     Every change alters the pair: a write raises `revision`, and a delete lowers `keys`.
     """
@@ -25,13 +25,13 @@ class Version(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """The value of a key below `PROGRAMS`."""
+    """A program's report of the configuration that it uses. It is stored in a key with the prefix `PROGRAMS`."""
 
     instance: str
     profiles: tuple[str, ...] = ()
     label: str = ""
     versions: dict[str, Version]
-    """The versions of the program's own application and of the shared application, by name."""
+    """The version in use for each application: the program's own, and `application`, which all programs share."""
     next: tuple[str, ...] = ()
     """The documents that are being rolled out and whose next versions the program already uses."""
 

@@ -32,7 +32,10 @@ def checked(place: Place, content: bytes) -> str:
 
 
 def warnings(place: Place, before: bytes | None, entries: Mapping[bytes, bytes]) -> Iterator[str]:
-    """Yields warnings for the author of a new version. `entries` are the application's keys after the write."""
+    """Yields warnings about writing a document, for example that another document overrides its values.
+
+    `before` is the document's old content. `entries` are the application's keys and values after the write.
+    """
     if (
         before is not None
         and _is_empty(place, entries[place.key.encode()])

@@ -1,8 +1,8 @@
 """Gradual rollouts, in which some programs get the next version of a document before the others.
 
 The next version of `/config/orders/prod.yaml` is in the key `/config/orders/prod.yaml+next`, as JSON. Each program
-decides by itself whether to use the next version. When the rollout ends, the document gets this version, and the key is
-deleted.
+decides by itself whether to use the next version. When the rollout is finished, the next version replaces the document,
+and the `+next` key is deleted.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ _OWN_READING = frozenset({"BeforeValidator", "WrapValidator", "PlainValidator", 
 
 @dataclass(eq=False)
 class Fields:
-    """The fields of a type, by the names under which its validator reads them."""
+    """The fields of a settings type, by the names that they have in a document (their aliases, if they have any)."""
 
     shapes: dict[str, Shape] = field(default_factory=dict)
     with_default: set[str] = field(default_factory=set)
@@ -66,7 +66,7 @@ class Fields:
 
     @cached_property
     def depth(self) -> int:
-        """The largest number of steps in a field's name. It exceeds 1 if an alias has dots."""
+        """The largest number of levels in a field's name. It is 1 unless a field has an alias such as `db.host`."""
         return max((len(steps_of(name)) for name in self.shapes), default=1)
 
 
@@ -89,7 +89,7 @@ class Shape:
     may_be_empty: bool = False
     """Whether an empty text counts as a value, rather than as a missing value."""
     raw: bool = False
-    """Whether single values are passed on as the document has them."""
+    """Whether single values are given to the type's validator as they were parsed, without any conversion."""
     hint: Any = Any
 
     @property
@@ -155,8 +155,8 @@ def _union_of_fields(members: Sequence[Shape]) -> Fields | None:
     found = Fields(keeps_others=True)
     for fields in alternatives:
         for name, shape in fields.shapes.items():
-            # Only the validator knows which member of the union is meant, so a field whose types differ accepts
-            # anything.
+            # If two members of the union give this field different types, leave its value unconverted. Which member
+            # applies is only decided later, during validation.
             if found.shapes.setdefault(name, shape).hint != shape.hint:
                 found.shapes[name] = Shape()
     return found

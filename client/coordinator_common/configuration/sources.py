@@ -58,7 +58,11 @@ class Request:
 
 @dataclass(frozen=True)
 class Source:
-    """The properties of one document, of a part of it, or of all single values of an application and profile."""
+    """A set of properties that has one position in the order of precedence.
+
+    A source is a document, or one part of a document that has several. All values of an application and profile that
+    are stored in keys of their own also form one source.
+    """
 
     place: Place
     properties: Properties
@@ -115,7 +119,8 @@ class Documents:
         self._request = request
         self._contents: dict[Place, dict[Place, bytes]] = {}
         self._parts: dict[Place, list[Source]] = {}
-        # Sort the keys, so that the next version of a document comes after the current version and replaces it.
+        # During a rollout, `KEY+next` holds the next version of the document `KEY`. Sorting puts `KEY+next` later, so
+        # it overwrites the current version if the rollout selects this program.
         for key, content in sorted(entries):
             spend(15 + len(key) // 4)
             if key.endswith(NEXT.encode()):
@@ -132,7 +137,7 @@ class Documents:
                 self._contents.setdefault(replace(place, name=""), {})[place] = content
 
     def places(self, profiles: Sequence[str]) -> Iterator[Place]:
-        """Yields every place that can have a source for these profiles, in the order of precedence."""
+        """Yields each combination of application, profile and format that could apply, highest precedence first."""
         for application, profile in precedence(replace(self._request, profiles=tuple(profiles))):
             for format in ("", *FORMATS):
                 spend(8)
@@ -150,7 +155,10 @@ class Documents:
         platform: str = NO_PLATFORM,
         environment: Mapping[str, str] | None = None,
     ) -> tuple[str, ...]:
-        """Returns the active profiles, including the profiles that groups and includes add. Raises InvalidDocument."""
+        """Returns the active profiles. Raises InvalidDocument.
+
+        The result includes the profiles that `spring.profiles.group` and `spring.profiles.include` add.
+        """
         general = [
             source
             for place in self.places(())
@@ -207,7 +215,7 @@ class Documents:
 
 
 def _check_directives(source: Source) -> None:
-    """Refuses directives that would change the active profiles after they were chosen, as Spring does."""
+    """Refuses settings that activate profiles but themselves apply only under a profile, as Spring does."""
     directives = source.directives
     conditional = directives.on_profile is not None
     if any(directives.include or ()) and (conditional or source.place.profile != DEFAULT_PROFILE):

@@ -68,7 +68,8 @@ def encoding_of(content: bytes) -> tuple[bytes, str]:
     for mark, encoding in _MARKS:
         if content.startswith(mark):
             return mark, encoding
-    # Without a byte order mark, the zeros around the first characters show the encoding.
+    # There is no byte-order mark. UTF-16 and UTF-32 pad an ASCII character with zero bytes, so the positions of the
+    # zeros in the first four bytes identify the encoding.
     zeros = tuple(byte == 0 for byte in content[:4])
     return b"", _ZEROS.get(zeros, _ZEROS.get(zeros[:2], "utf-8"))
 

@@ -24,7 +24,10 @@ class SourceProperty:
 
 
 Cursor: TypeAlias = tuple[SourceProperty, int]
-"""An entry, and how many of its steps lead to the current node. Lists of cursors are in the order of precedence."""
+"""A position in an entry's name while the tree is walked: the entry, and the number of levels (steps) consumed.
+
+Lists of cursors are in the order of precedence.
+"""
 Tree: TypeAlias = "SourceProperty | list[Tree] | dict[str, Tree]"
 
 _POSITIONS = (Kind.INDEX, Kind.ITEM)
@@ -42,9 +45,10 @@ def entries_of(sources: Iterable[Properties]) -> list[SourceProperty]:
 
 
 def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor]]:
-    """Returns the entry that gives a node its own value, if any, and the cursors that lead below the node.
+    """Returns the entry whose name ends at the current tree node (or None), and the cursors whose names continue.
 
-    The entry with the highest precedence wins, except that an empty mapping loses to any other value.
+    If several names end here, the entry with the highest precedence wins, except that an empty mapping loses to any
+    other value.
     """
     spend(4 + len(cursors))
     own, below = None, []
@@ -58,7 +62,7 @@ def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor
 
 
 def elements_of(cursors: Sequence[Cursor]) -> list[list[Cursor]] | None:
-    """Returns the elements of a list, or None if the next steps are not the positions from 0 without a gap."""
+    """Groups cursors by the list index that comes next in their names. Returns None unless the indexes are 0, 1, 2…"""
     found: dict[int | None, list[Cursor]] = {}
     for entry, at in cursors:
         found.setdefault(entry.steps[at].position, []).append((entry, at + 1))
@@ -85,13 +89,16 @@ def written_length(cursor: Cursor) -> int:
     entry, at = cursor
     if entry.steps[at].joined or entry.steps[at].kind is not Kind.WORD:
         return 1
-    # A step in brackets ends the key, because brackets already show which text belongs together.
+    # Stop before a step in brackets: the key in `example.com[0]` is `example.com`.
     rest = entry.steps[at + 1 :]
     return 1 + sum(1 for _ in takewhile(lambda step: step.joined and step.kind is Kind.WORD, rest))
 
 
 class DottedKeys:
-    """The keys with dots, such as `example.com`, in one mapping. A flat name in another source can refer to them."""
+    """The keys of one mapping that contain dots, such as `example.com`.
+
+    They show how to split a flat name from another source: `example.com.port` means `port` below that key.
+    """
 
     def __init__(self, keys: Iterable[str]) -> None:
         self._root: dict[str | None, Any] = {}
@@ -175,7 +182,8 @@ class Merger:
                 entry, at = section[0]
                 if entry.steps[at].kind is Kind.INDEX and entry.rank < first.rank:
                     self.gaps.append(entry)
-                # If the node has other keys too, the `[0]` of a flat name is a key and not a list position.
+                # The node also has named keys, so it becomes a mapping. An index in a flat name, as in `a[0]`, then
+                # becomes a key of that mapping.
                 section = section if written_as_list else below
         if own is None or (section and is_empty(own.value)):
             return None, self.mapping(section, path)

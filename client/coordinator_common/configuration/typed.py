@@ -109,8 +109,8 @@ def _faults(error: Exception, binder: Binder) -> Iterator[tuple[Path, str]]:
         for location, cause in _pydantic_faults(error)[: LISTED_MAX + 1]:
             path: Path = ()
             for part in location:
-                # pydantic's location also names the union members that it tried. Keep only the parts that are in the
-                # document.
+                # In the path of an error, pydantic also inserts the name of the union member that it tried. Drop such
+                # names by keeping only the parts of the path that exist in the document.
                 if (*path, part) in binder.bound:
                     path = (*path, part)
             missing = cause == "Field required" and location

@@ -1,7 +1,7 @@
 """Reads YAML 1.1 as Spring does: dates stay text, and duplicate keys are errors.
 
-Values are built from the events of the parser, so size and depth are limited before anything large is made: a few
-aliases can stand for billions of values.
+A few YAML aliases can expand to billions of values. This module therefore builds the values itself, from the parser's
+events, and checks their size and depth as it goes.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ _MERGE = object()
 def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
     """Returns the documents of a file, which `---` separates. Raises InvalidDocument.
 
-    With `as_written`, numbers and booleans come with their original text, as `Written` or, if they are keys, as `Name`.
+    With `as_written`, numbers and booleans keep their original text. Such a value is returned as a `Written`, and such
+    a key as a `Name`.
     """
     return list(_Reader(text, as_written).documents())
 

@@ -28,13 +28,13 @@ def trusted(vitals: Vitals, setting: str) -> tuple[str, ...]:
 
 
 def signers(vitals: Vitals) -> set[str]:
-    """Returns the CAs that have signed a member's own certificates, among the CAs that the member trusts."""
+    """Returns the CAs that a member trusts and that have also signed one of its own certificates."""
     own = (each for each in vitals.certificates if each.setting not in TRUSTING)
     return {name for each in own for name in each.authorities}
 
 
 def refuses(member: Vitals, other: Vitals) -> bool:
-    """Returns whether a member is known to trust no CA in the certificate chain of another member."""
+    """Returns whether `member` is sure to refuse `other`, because it trusts no CA in that member's chain."""
     known, own = files_of(member).get(OF_MEMBERS), files_of(other).get("peer_tls_cert_file")
     if known is None or own is None or not (known.authorities and own.authorities):
         return False

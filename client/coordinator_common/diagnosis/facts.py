@@ -1,4 +1,4 @@
-"""The facts that are collected when a cluster is examined, as input for the checks.
+"""The facts that are collected when a cluster is examined, in which `rules.py` looks for problems.
 
 `ExamineResponse` in cluster.proto has the same fields, and describes them. Each field has protobuf's default value.
 """
@@ -44,7 +44,7 @@ class Postponement(Struct, frozen=True, kw_only=True):
 
 
 class LargeRange(Struct, frozen=True, kw_only=True):
-    """A range of keys that etcd clients read or delete in one call, and that is close to the limit of such a call."""
+    """A range of keys that etcd clients read or delete in one call, and that is nearly too large for one call."""
 
     start: str = ""
     deleted: bool = False
@@ -56,7 +56,8 @@ class LargeRange(Struct, frozen=True, kw_only=True):
 class SkippedKey(Struct, frozen=True, kw_only=True):
     """A key that the service catalog ignores.
 
-    It belongs to a service registry that is built on etcd, or is the entry that declares such a registry.
+    The catalog can import the instances that other service registries store in etcd. The ignored key holds either such
+    an instance, or the declaration of such a registry.
     """
 
     key: str = ""

@@ -1,4 +1,4 @@
-"""Judges whether a node's memory limit fits the quota of its state, for the node's log and for `coordctl doctor`."""
+"""Checks that a node has enough memory for the most data that it may store, for its log and `coordctl doctor`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from coordinator_common.sizes import size_text
 BASE_BYTES = 256 << 20
 """The memory that a node needs besides its state: for the interpreter, connections, buffers and worker processes."""
 STATE_COPIES = 2
-"""A node may hold its state twice while it starts or receives a snapshot."""
+"""The number of copies of its state that a node may have in memory while it starts or receives a snapshot."""
 
 
 class Shortage(NamedTuple):

@@ -12,7 +12,7 @@ FURTHER = "DATA_DIR... BACKUP..."
 def compare_copies(paths: str = FURTHER) -> str:
     """Returns the advice to compare all copies of the data first.
 
-    The reason is that an intact member may have far less data than a damaged one.
+    Simply recovering from an intact member could lose data, because that member may be far behind a damaged member.
     """
     return (
         "stop all nodes, copy the data folders of all voters and learners, damaged or not, and the newest backups to "

@@ -22,7 +22,10 @@ LAG_ENTRIES_MAX = 1_000
 STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
 SET_BACK_FORMAT = 4
-"""The first cluster format in which the leader can set back the clock that gives writes their timestamps."""
+"""The first version of the cluster's data format in which the leader can correct a write clock that is ahead.
+
+The write clock gives each write its timestamp.
+"""
 DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
 """The share of a quota that may be used before there is a warning."""
@@ -70,7 +73,11 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
         ),
     ]
     node: Annotated[
-        str, Meta(description="The name of the member that collected the reports of all members.")
+        str,
+        Meta(
+            description="The name of the member that examined the cluster, by asking all members for their "
+            "state."
+        ),
     ]
     checks: Annotated[list[str], Meta(description="The names of all checks that were run.")]
     findings: list[Finding]
@@ -102,7 +109,7 @@ class _Case:
 
     @property
     def trusting(self) -> dict[str, Vitals]:
-        """The reports of the members that report their CAs and settings, by member name."""
+        """Each member's report, by name. Members whose version is too old to report CAs and settings are left out."""
         return {
             each.name: vitals for each, vitals in self.running if authorities.reports_trust(vitals)
         }
@@ -148,7 +155,7 @@ def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
 
 
 def _feasible(case: _Case, advice: str) -> str:
-    """Rewrites the advice to run `coordctl member replace` if there is no majority, which that command needs."""
+    """Returns advice that can be followed now: without a majority, it doesn't suggest `coordctl member replace`."""
     if case.has_majority:
         return advice
     return _REPLACE.sub("replace it once a majority is back", advice)
@@ -212,8 +219,8 @@ def _majority(case: _Case) -> _Found:
 
 
 def _members(case: _Case) -> _Found:
-    # Skip members that stopped because of a forked history. The `forked-history` alarm reports them, and says why they
-    # must not simply be started or replaced.
+    # Skip members that stopped because their log contradicts the cluster's log. The advice below, to start or replace
+    # the member, is wrong for them. They are reported with the `forked-history` alarm instead.
     forked = dict(case.alarms("forked-history"))
     for each in case.cluster.members:
         if each.vitals is None and each.name not in forked:
@@ -238,7 +245,8 @@ def _troubles(case: _Case) -> _Found:
     for each, vitals in case.running:
         if vitals.trouble == "behind" and _leader_lacks_snapshot(case):
             continue
-        # Without any leader, all members are cut off, and `_majority` says why.
+        # `cut-off` means that a member hears from no leader. Don't report that for each member if the cluster has no
+        # leader at all, because `_majority` reports the cause.
         if vitals.trouble in TROUBLES and (case.cluster.leader or vitals.trouble != "cut-off"):
             problem, advice = (text.format(name=each.name) for text in TROUBLES[vitals.trouble])
             if (vitals.staleness_s or 0) >= STALENESS_S_SHOWN:
@@ -266,7 +274,8 @@ def _versions(case: _Case) -> _Found:
             names[vitals.version].append(each.name)
     reports = [vitals for _, vitals in case.reporting]
     if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
-        # Different builds can report the same version if their commit is unknown, so group them by format instead.
+        # Different builds can report the same version if their commit is unknown, so tell them apart by the newest data
+        # format that they support.
         names.clear()
         for each, vitals in case.reporting:
             names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
@@ -648,7 +657,8 @@ def _backups(case: _Case) -> _Found:
             continue
         now_s = vitals.time_s
         if each.clock_offset_s is not None:
-            # Convert the member's time to the median of all members' clocks, which backups use for their timestamps.
+            # A backup's timestamp is the median of all members' clocks. To compute the backup's age, convert this
+            # member's current time to that median too.
             now_s += median_low(case.clocks)[0] - each.clock_offset_s
         age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
         if backups.error:

@@ -2,7 +2,8 @@
 
 Examples are backups, exports and the client's cache files.
 
-An existing file is replaced, never overwritten: it may have wider permissions, or be open in another user's process.
+The content always goes into a new file, which takes the place of any existing file. Writing into the existing file
+could expose the content: that file may have wider permissions, or be open in another user's process.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ SUFFIX = ".new"
 
 
 def check_target(path: Path) -> None:
-    """Raises OSError if the file would replace something that is not a regular file, such as /dev/stdout."""
+    """Raises OSError if `path` exists and is not a regular file. A path such as /dev/stdout must not be replaced."""
     if path.exists() and not path.is_file():
         raise OSError(errno.EINVAL, "it exists, and is no regular file", str(path))
 

@@ -82,7 +82,7 @@ def hash_of_user(prefix: bytes, user: str) -> int:
 
 
 def limit(share: float, total: float) -> int:
-    """Returns the threshold below which the hashes of `share / total` of all users lie."""
+    """Returns the threshold that selects `share / total` of all users. A user with a lower hash is selected."""
     # Round up, in integer arithmetic to avoid floating-point errors.
     numerator, denominator = share.as_integer_ratio()
     top, bottom = total.as_integer_ratio()

@@ -28,7 +28,7 @@ VALUES_MAX = 100_000
 LEVELS_MAX = 128
 """The maximum nesting depth of objects and lists.
 
-A value whose depth is near Python's recursion limit could be decoded, but not encoded again.
+Without this limit, a value nested almost to Python's recursion limit could be accepted, and later fail to encode.
 """
 VARIANTS_MAX = 1000
 METADATA_MAX = 100
@@ -38,11 +38,11 @@ GATES_MAX = 20
 
 ENABLED, DISABLED = "ENABLED", "DISABLED"
 LOWERED = "lowered"
-"""The start of `Rollout.stopped` if a person has stopped the steps by lowering the percentage."""
+"""`Rollout.stopped` begins with this text if a person has lowered the percentage, which cancels scheduled steps."""
 SWITCHED_OFF = "switched off"
-"""The condition of the rule that switches a flag off (see `switch.py`).
+"""The text that marks a flag as switched off. It is stored as an always-true condition in the rule (`switch.py`).
 
-It is also the value of `Rollout.stopped` if switching the flag off has removed steps.
+It is also the value of `Rollout.stopped` if switching the flag off has cancelled a rollout's scheduled steps.
 """
 
 
@@ -69,7 +69,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A threshold on a service's health or on a metric. Crossing it rolls the rollout back."""
+    """A limit on a service's health or on a metric. If the limit is violated, the flag's rollout is rolled back."""
 
     service: str | None = None
     healthy_min: int | None = None
@@ -89,12 +89,12 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     percent: float = 0
     """The percentage of the users who get the variant. Raising it only adds users."""
     steps: tuple[Step, ...] = ()
-    """The next steps. Nodes remove a step when it starts."""
+    """The scheduled increases of the percentage that are still to come. A step is removed when it takes effect."""
     gates: tuple[Gate, ...] = ()
     stopped: str = ""
-    """Why the steps were removed: a gate was crossed, the rollout was lowered, or the flag was switched off."""
+    """Why scheduled steps were cancelled: a gate failed, the percentage was lowered, or the flag was switched off."""
     schedule: Schedule | None = None
-    """The rollout as it was first written, kept once it has advanced or stopped.
+    """The rollout's original percentage and steps. They are recorded when the rollout first advances or stops.
 
     If `stopped` is set, writing the same schedule again does not restart it.
     """

@@ -69,7 +69,7 @@ class Evaluation(msgspec.Struct, frozen=True, gc=False):
     reason: str
     """The reason, as OpenFeature names it: `STATIC`, `TARGETING_MATCH`, `SPLIT`, `DEFAULT`, `DISABLED` or `ERROR`."""
     variant: str | None = None
-    """The name of the variant that has this value."""
+    """The name under which the flag's definition lists this value, such as `on`."""
     error: str | None = None
     """The code of an error, as in OpenFeature, such as `FLAG_NOT_FOUND`."""
     message: str = ""
@@ -108,7 +108,7 @@ class Flag:
         self.definition = definition
         self.kind = kind_of(next(iter(definition.variants.values())))
         self.fractions = any(isinstance(value, float) for value in definition.variants.values())
-        """Whether any variant is a float. If so, programs that tell floats from integers get all values as floats."""
+        """Whether any variant is a float. If so, APIs with separate number types return every variant as a float."""
         self.evaluate: Evaluate = _build(key, definition)
         """Evaluates the flag for a user, given the user's id and attributes. It never raises an error."""
 
@@ -173,8 +173,9 @@ def failed(code: str, message: str) -> Evaluation:
 def for_invalid_user(found: Evaluation, message: str) -> Evaluation:
     """Returns the result for a user whose id is invalid. `found` is the result for a user without an id.
 
-    The result is an error only if no rule has matched and the flag does not give everybody the same value. An error
-    makes OpenFeature use the program's default, which must not override a flag that is switched off.
+    If a rule has matched, or everybody gets the same value, `found` is returned unchanged. Otherwise the result is an
+    error. An error makes OpenFeature use the program's default, so returning one in every case could turn on a feature
+    that was switched off.
     """
     if found.reason != DEFAULT:
         return found

@@ -25,7 +25,7 @@ REFERENCES_MAX = 1000
 RULE_VALUES_MAX = 2_000_000
 """The maximum number of JSON values in the rules of a file, counting the values that references repeat."""
 FILE_BYTES_MAX = 32 * 1024 * 1024
-"""The limit on the size of all definitions of a file, counting the rules, aliases and metadata that they repeat."""
+"""The limit on the total size of a file's flags, after shared rules, aliases and metadata are copied into each."""
 
 _FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
 _FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
@@ -127,7 +127,10 @@ def _read(
 
 
 def _check_texts(fields: Document) -> None:
-    """Raises Fault if references or aliases repeat long texts so often that the flag is too large even to encode."""
+    """Raises Fault if the strings in a flag exceed the size limit of a definition.
+
+    This is checked before the flag is encoded, because references and YAML aliases can repeat a long string many times.
+    """
     pending: list[Any] = [fields]
     left = SIZE_BYTES_MAX
     for each in pending:
@@ -197,7 +200,8 @@ def not_exported(definitions: Mapping[str, Definition]) -> Iterator[str]:
 
 def _write(definition: Definition) -> Document:
     if (off := switched_off(definition)) is not None:
-        # The off switch stays the outermost rule, so that it is still recognised after an import.
+        # A flag is switched off by wrapping its rule in an `if` that is always true. Keep that `if` outermost, so that
+        # an import of the file recognises the flag as switched off.
         inner = _write(msgspec.structs.replace(definition, targeting=own_rule(definition)))
         return inner | {"targeting": behind_switch(inner.get("targeting"), off)}
     fields: Document = msgspec.to_builtins(definition)
@@ -214,7 +218,8 @@ def _write(definition: Definition) -> Document:
         return fields | {"targeting": fraction}
     if _returns_names(rule):
         return fields | {"targeting": {"or": [rule, fraction]}}
-    # `or` can't be used here: it would take the result false, which names the variant `false`, for no result.
+    # This rule may return false, which selects the variant named `false`. With `or`, such users would fall through to
+    # the rollout, so test for null explicitly.
     return fields | {"targeting": {"if": [{"===": [rule, None]}, fraction, rule]}}
 
 

@@ -1,4 +1,8 @@
-"""Advances and stops the schedule of a rollout, and keeps a stopped schedule stopped when the flag is rewritten."""
+"""Advances and stops the schedule of a rollout, and keeps a stopped schedule stopped when the flag is rewritten.
+
+A rollout gives a variant to a percentage of the users. Its schedule is a list of steps, each of which raises that
+percentage after a delay. A gate is a limit on a service's health or on a metric; crossing it rolls the rollout back.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.switch import keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
-"""The number of a flag's versions that `overruled` needs in order to see even the longest schedule from its start."""
+"""How many versions of a flag `overruled` needs. Each step writes a version, so this covers the longest schedule."""
 
 
 def active(definition: Definition) -> Rollout | None:
@@ -53,7 +57,8 @@ def stop(definition: Definition, reason: str) -> Definition:
 def with_percent(rollout: Rollout, percent: float) -> Rollout:
     """Returns the rollout after a person has set its percentage.
 
-    A higher percentage skips the steps up to it. A lower percentage, or 0, removes all steps.
+    Raising the percentage removes the scheduled steps that it has reached. Lowering it, or setting 0, removes all
+    steps.
     """
     if not rollout.steps and rollout.schedule is None:
         stopped = rollout.stopped if percent == rollout.percent else ""
@@ -78,8 +83,9 @@ def resumed(rollout: Rollout, percent: float) -> Rollout:
 def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
     """Returns the rollout to store when a write replaces the rollout `before` by `after`.
 
-    A write that raises `Schedule.resumed` is stored as it is. Otherwise, a stopped schedule stays stopped. Lowering the
-    percentage stops the schedule, unless all steps of `after` are new.
+    A write can resume the schedule explicitly, by raising `Schedule.resumed`; `after` is then stored unchanged. Any
+    other write leaves a stopped schedule stopped. A write that lowers the percentage stops the schedule, unless it
+    brings a new schedule that shares no step with the old one.
     """
     if before is None or _is_stopped(after):
         return after
@@ -92,12 +98,16 @@ def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
 
 
 def _is_stopped(rollout: Rollout) -> bool:
-    """Returns whether a rollout has the record of a stopped schedule."""
+    """Returns whether a rollout had scheduled steps that were cancelled."""
     return bool(rollout.stopped and rollout.schedule and not rollout.steps)
 
 
 def _prevent_restart(before: Rollout, after: Rollout) -> Rollout:
-    """Returns `after`, or a stopped copy of it if it only repeats all or part of the stopped schedule of `before`."""
+    """Keeps a write from restarting the stopped schedule of `before`, and returns the rollout to store.
+
+    If `after` only repeats all or part of that schedule, the result is a stopped copy of `after`. Otherwise it is
+    `after`.
+    """
     old, new = before.as_written(), after.as_written()
     same_schedule = new.percent == old.percent and new.steps == old.steps
     has_finished = after.schedule is not None and not after.steps
@@ -111,7 +121,10 @@ def _prevent_restart(before: Rollout, after: Rollout) -> Rollout:
 
 
 def _stop_if_lowered(before: Rollout, after: Rollout) -> Rollout:
-    """Returns `after`, or a stopped copy of it if it lowers the percentage without starting a wholly new schedule."""
+    """Stops the schedule if a write lowers the percentage, and returns the rollout to store.
+
+    If `after` starts a wholly new schedule, it is returned unchanged.
+    """
     old = before.as_written()
     lowers = after.percent < before.percent
     same_variant = after.variant == before.variant
@@ -147,8 +160,8 @@ def has_decisions(value: bytes) -> bool:
 def replacing(before: bytes, value: bytes) -> Replacement:
     """Returns the value to store when the valid definition `value` is written over `before`. Raises Fault.
 
-    The result keeps an off switch and a stopped schedule. So a deployment that writes its flags again switches no flag
-    on, and restarts no schedule.
+    A flag that was switched off stays off, and a rollout schedule that was stopped stays stopped. So a deployment that
+    writes its flags again switches no flag on, and restarts no schedule.
     """
     try:
         old = read(before) if has_decisions(before) else None
@@ -187,10 +200,13 @@ def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
 
 
 def overruled(versions: Sequence[Rollout]) -> Rollout | None:
-    """Returns the stopped rollout that must replace the newest of `versions`, or None if its steps may be taken.
+    """Checks in a flag's history whether the steps of its current rollout belong to a schedule that was stopped.
 
-    `versions` has the newest first. A plain write of the key overwrites the record that a schedule was stopped, and
-    earlier releases keep no such record. So this function replays the writes in their order through `keep_stopped`.
+    If so, returns the stopped rollout, which must be stored instead. Returns None if the steps may be taken.
+
+    `versions` has the newest first. The newest version alone may not show that the schedule was stopped: a direct write
+    of the flag's key can erase that fact, and earlier releases don't record it. So this function replays the writes in
+    their order through `keep_stopped`.
     """
     if not versions or not versions[0].steps:
         return None
@@ -199,7 +215,9 @@ def overruled(versions: Sequence[Rollout]) -> Rollout | None:
         if not written.schedule and now.steps and _is_next_step(now, written):
             now = now.moved(written.percent, written.steps)
         elif not written.steps and written.percent > now.percent:
-            now = written  # The nodes never undo a raised percentage in a rollout without steps.
+            now = (
+                written  # A write that raises the percentage and schedules no steps is always kept.
+            )
         else:
             now = keep_stopped(now, written)
     return None if now.steps else now

@@ -1,9 +1,9 @@
 """Switches a flag on and off, and says what its users get. All interfaces use these functions.
 
-The switch is a rule around the flag's own rule: `{"if": ["switched off", VARIANT, RULE]}`. Its condition is a text,
-which counts as true. So every evaluator, including flagd, gives everybody the variant, and programs that rewrite a
-definition keep the switch and the rule. The switch is not a field of its own, because earlier releases would drop a
-field that they don't know.
+A flag is switched off by wrapping its targeting rule in another rule, called the switch: `{"if": ["switched off",
+VARIANT, RULE]}`. The condition is a non-empty string, so it is always true. Every evaluator, including flagd, therefore
+gives everybody VARIANT. The original RULE is kept for when the flag is switched on again. The switch is not a separate
+field, because earlier releases drop unknown fields when they rewrite a definition.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ def switch_off(definition: Definition, variant: str | None = None) -> Definition
 def switch_on(definition: Definition) -> Definition:
     """Removes the switch, so that the flag's rule and rollout apply. If it has neither, everybody gets the on variant.
 
-    Raises Fault if that would switch nothing on.
+    Raises Fault if the definition would stay unchanged although no user gets the on variant.
     """
     changed = replace(definition, state=ENABLED, targeting=own_rule(definition))
     if _is_plain(changed) and (on := variant_for(changed, on=True)):
@@ -135,8 +135,9 @@ def stays_off_notice(name: str) -> str:
 def gets_if_reduced(before: bytes, value: bytes) -> str:
     """Checks whether writing `value` over `before` takes the on variant away from some users.
 
-    That happens when a deployment undoes `flag on` or `flag rollout`. If so, it returns a description of the variants
-    that users get afterwards. Otherwise, it returns an empty string.
+    For example, a deployment may write its own definition again after a person has run `coordctl flag on` or `flag
+    rollout`. If users lose the on variant, this function returns a description of the variants that users get
+    afterwards. Otherwise, it returns an empty string.
     """
     if not before or before == value:
         return ""
@@ -169,7 +170,7 @@ def reduced_notice(name: str, gets: str) -> str:
 def variants_given(definition: Definition) -> set[str | None] | None:
     """Returns the set of variants that users get, in which None stands for each program's own default.
 
-    Returns None instead of a set if a rule decides.
+    Returns None instead of a set if the flag has a targeting rule in effect, whose results aren't known in advance.
     """
     if definition.state == DISABLED:
         return {None}

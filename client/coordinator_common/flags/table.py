@@ -88,7 +88,7 @@ class FlagTable(Generic[RecordT]):
         return [name for name in self.faults if name not in self.flags and not key_fault(name)]
 
     def restore(self, name: str, versions: Iterable[RecordT]) -> None:
-        """Uses the newest valid definition of a `lost` flag, if there is one.
+        """Falls back to the newest valid version, if any, of a flag whose current definition is invalid.
 
         `versions` are the versions of the flag's key, the newest first.
         """

@@ -6,9 +6,9 @@ The rule language is flagd's: JsonLogic (https://jsonlogic.com) with `fractional
 Each rule is compiled only once, so that an evaluation takes about a microsecond. `map`, `filter`, `all`, `some` and
 `none` can't contain each other.
 
-An evaluation has a budget of steps (see `budget.py`). Each operator takes time in proportion to the size of its values,
-so it is enough to count the operations, and to count the size of each value once, at its origin: constants when the
-rule is built, attributes when they are read, and lists and texts when they are made.
+An evaluation has a budget of steps (see `budget.py`). An operator takes time in proportion to the size of its
+arguments. The budget is therefore charged for each operation, and once for the size of each value. A constant is
+charged when the rule is built, an attribute when it is read, and a computed list or string when it is created.
 """
 
 from __future__ import annotations
@@ -157,10 +157,10 @@ class _Builder:
     def __init__(self, key: str) -> None:
         self._key = key
         self._inner = False
-        """Whether the builder is inside `map`, `filter` or the like, where only the attributes of a list item exist."""
+        """Whether the current rule is inside `map`, `filter` or the like. There, `var` reads a list item's fields."""
         self._size = Budget(SIZE_MAX)
         self._unspent = 0
-        """The steps that were counted for building, but that an evaluation does not take."""
+        """The budget steps that only compiling the rule takes. They are left out of the cost of an evaluation."""
 
     @property
     def steps(self) -> int:
@@ -173,7 +173,8 @@ class _Builder:
     def logic(self, rule: Any, depth: int, *, counted: bool = True) -> Logic:
         """Returns the function for a rule or a constant. Raises Fault and OverBudget.
 
-        If `counted` is false, reading an attribute spends no steps for its size, and the caller must spend them.
+        Reading an attribute normally charges the budget for the attribute's size. If `counted` is false, the caller
+        must charge for it instead.
         """
         if depth > DEPTH_MAX:
             raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
@@ -246,7 +247,8 @@ class _Builder:
         if isinstance(among, list) and _SIMPLE.issuperset(kinds := set(map(type, among))):
             self._size.spend(size := 1 + len(among) // SEARCHED_PER_STEP)
             self._unspent += size
-            # Use a set only for texts, because the hashes of numbers can be made to collide.
+            # Use a set only for strings. A rule's author could choose numbers whose hashes collide, which would make
+            # the set slow.
             if kinds <= ({str, int} if of_ids else {str}):
                 texts = frozenset(map(str, among))
                 return lambda run, data: (

@@ -10,7 +10,7 @@ ROOT = "/flags-evaluated/"
 PREFIX = ROOT.encode()
 
 RENEW_S = 3600.0
-"""A time is only replaced once it is this old, so the number of writes does not grow with the number of programs."""
+"""How old a flag's stored time must be before it is updated, so that more programs don't cause more writes."""
 
 
 def read_time(value: bytes) -> float | None:

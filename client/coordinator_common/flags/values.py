@@ -82,14 +82,15 @@ def is_user_id(user: Any) -> bool:
         if isinstance(user, str | bytes):
             return True
         if isinstance(user, list | tuple):
-            # A part of a composite id may be a boolean, because the other parts can tell the users apart.
+            # A boolean alone can't identify a user, but it is allowed as one part of an id such as `(42, True)`.
             return bool(user) and all(isinstance(each, bool) or is_user_id(each) for each in user)
         # The attribute `targeting_key` marks an evaluation context of OpenFeature.
         if isinstance(user, bool | Mapping | Set | type) or hasattr(user, "targeting_key"):
             return False
         if isinstance(user, float | Decimal):
             return math.isfinite(user)
-        # The default text of an object contains its memory address, which the next user's object may get too.
+        # Refuse an object whose string form has its memory address, as Python's default does. Addresses are reused, so
+        # two users could get the same id.
         return not inspect.isroutine(user) and " at 0x" not in str(user)
     except Exception:
         # The methods of a program's own classes can raise anything, but an evaluation must not raise an error.

@@ -169,7 +169,7 @@ class ClientConnection(Connection):
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "frame on an idle stream")
 
     def _stop_accepting_streams(self) -> int:
-        return 0  # Servers can only open streams to push.
+        return 0  # The server has opened no streams, because push is disabled.
 
     # --- the end of streams ---------------------------------------------------------------------------
 
@@ -180,5 +180,5 @@ class ClientConnection(Connection):
         if stream.sent_end and not stream.queue:
             self._close_stream(stream)
         else:
-            # The server needs no more of the request (section 8.1).
+            # The response is complete while the request is still being sent, so cancel the rest (section 8.1).
             self._reset_stream(stream, ErrorCode.CANCEL)

@@ -73,13 +73,13 @@ from coordinator_common.http2.limits import Counters, FloodLimits, Http2Limits
 JOINED_SIZE_BYTES_MAX = 4_096
 """Payloads up to this size are copied into one buffer with their frame headers. Larger ones are not copied."""
 OUTPUT_PIECES_MAX = 4_096
-"""While more than this many pieces wait to be written, queued content is held back even if its window opens."""
+"""While the output holds more than this many buffers, no more DATA frames are added, even if a window opens."""
 SENT_FRAME_SIZE_BYTES_MAX = 65_536
 """The maximum size of a DATA frame that we send, even if the peer accepts more, so that streams take turns."""
 
 _pack_frame_header = FRAME_HEADER.pack
 _unpack_frame_header = FRAME_HEADER.unpack_from
-# Types of pieces in `Stream.queue`. The first two are also the flags of their DATA frame.
+# Types of pieces in `Stream.queue`. The values 0 and 1 are also used as a DATA frame's flags (1 is END_STREAM).
 DATA_PIECE = 0
 LAST_DATA_PIECE = 1
 TRAILERS_PIECE = 2
@@ -103,7 +103,10 @@ class Stream(msgspec.Struct, gc=False):
     returnable: int = 0
     """Bytes that were consumed and not returned to the peer's window yet."""
     send_window_delta: int = 0
-    """Our send window minus the peer's initial window size. A new initial size thus moves all windows at once."""
+    """The stream's send window, as an offset from the initial window size in the peer's SETTINGS.
+
+    Because only the offset is stored, no stream has to be updated when the peer changes that size.
+    """
     queue: deque[tuple[bytes, int]] | None = None
     """The content and trailers that wait for the flow-control window to open, in order, each with its piece type."""
     queue_offset: int = 0
@@ -142,8 +145,9 @@ class Connection(ABC):
     """One end of one connection; use `ServerConnection` or `ClientConnection`.
 
     Call `begin`, pass received bytes to `receive`, handle the events, and write the result of `output` whenever
-    something was received or sent. While the transport accepts no more data, don't call `output`: the output that
-    accumulates in this object is limited, and a peer that makes it grow with control frames is disconnected.
+    something was received or sent. While the transport accepts no more data, don't call `output`, and leave the output
+    in this object, which limits its size. A peer that keeps sending control frames without reading the responses is
+    then disconnected.
     """
 
     preface_received: bool
@@ -197,7 +201,8 @@ class Connection(ABC):
         self._initial_send_window = WINDOW_DEFAULT
         self._sent_frame_size_max = FRAME_SIZE_BYTES_DEFAULT
         self._send_window_delta_max = 0  # An upper bound on the `send_window_delta` of all streams.
-        # Streams with content and an open window that wait for the connection's window: each sends a frame in turn.
+        # The streams that have content to send, and wait only for the connection's window. They take turns, one frame
+        # each.
         self._ready: OrderedDict[int, Stream] = OrderedDict()
         self.unsent_total = 0
 
@@ -342,7 +347,10 @@ class Connection(ABC):
         return 0 if stream is None else stream.unsent
 
     def consume(self, stream_id: int, credit: int) -> None:
-        """Gives the `credit` of a `Content` event back to the peer's windows. Closed streams don't need this call."""
+        """Reports that received content was processed, so that flow control lets the peer send more.
+
+        `credit` comes from the `Content` event. Closed streams don't need this call.
+        """
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -629,7 +637,7 @@ class Connection(ABC):
             self._sent_frame_size_max = min(value, SENT_FRAME_SIZE_BYTES_MAX)
 
     def _apply_acknowledged_settings(self) -> None:
-        """Enforces our SETTINGS, which the peer knows now (section 6.5.3)."""
+        """Starts to enforce the limits in our SETTINGS, now that the peer has acknowledged them (section 6.5.3)."""
         if not self._settings_unacknowledged:
             return
         self._settings_unacknowledged = False
@@ -709,7 +717,7 @@ class Connection(ABC):
 
     @abstractmethod
     def _stop_accepting_streams(self) -> int:
-        """Stops accepting the peer's new streams. Returns the id of the last served stream, which is then final."""
+        """Stops accepting the peer's new streams. Returns the id of the last accepted stream, for GOAWAY."""
 
     def _fail_too_large(self, stream: Stream, events: list[Event]) -> None:
         self._counters.count("header_lists_too_large")
@@ -810,9 +818,9 @@ class Connection(ABC):
     def _send_waiting(self, held_back: bool = True) -> None:
         """Lets the ready streams send, one frame each in turn.
 
-        With `held_back` this stops while more than `OUTPUT_PIECES_MAX` pieces wait to be written. Peers with tiny
-        windows cause frames whose header is far larger than their content; if content is held back, windows add up and
-        frames become larger.
+        With `held_back` this stops while more than `OUTPUT_PIECES_MAX` pieces wait to be written. Otherwise, a peer
+        that opens its window a few bytes at a time would get a tiny frame for each update. While sending is paused, the
+        updates add up, so the next frame is larger.
         """
         ready = self._ready
         while ready and self._send_window > 0:

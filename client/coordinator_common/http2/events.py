@@ -67,7 +67,7 @@ class Reset(msgspec.Struct, gc=False):
 
 
 class GoAway(msgspec.Struct, gc=False):
-    """The peer is leaving. A client opens no more streams, and a server accepts none."""
+    """The peer has sent GOAWAY to announce that it will close the connection. No new streams can be opened."""
 
     last_stream_id: int
     code: int

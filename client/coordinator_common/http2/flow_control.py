@@ -8,8 +8,9 @@ from coordinator_common.http2.errors import ConnectionFailure, ErrorCode
 class ReceiveWindow:
     """The window of a connection: how much the peer may still send.
 
-    While no more than `unread_max` bytes are unread, received bytes are returned to the window at once, so that a
-    stream that is not read does not block the others. Unread bytes above that are withheld until enough is read.
+    All streams share this window, so a stream that nobody reads could use it up and block the others. To prevent that,
+    received bytes are credited back to the peer even before they are read. This applies to at most `unread_max` unread
+    bytes. Further bytes are credited only once enough has been read.
     """
 
     __slots__ = ("_unread_max", "_withheld", "available", "returnable", "unread")
@@ -17,7 +18,7 @@ class ReceiveWindow:
     available: int
     """Bytes that the peer may still send."""
     returnable: int
-    """Bytes that the next WINDOW_UPDATE may return."""
+    """The number of bytes by which the next WINDOW_UPDATE may enlarge the window."""
     unread: int
     """Bytes that were received and not consumed yet."""
 

@@ -2,9 +2,9 @@
 
 The package `hpack` also has a decoder, but that takes seven times as long and does not report changes of its dynamic
 table. This module uses only that package's static table and Huffman decoder, and the tests compare the two HPACK
-decoders. This module's encoder uses no dynamic table, so its blocks are valid on every connection and can be shared.
-Nor does it use the Huffman code, which would save some dozen bytes of a block, but would cost both ends of each new
-connection more time than all other work on its headers.
+decoders. This module's encoder uses no dynamic table, so its blocks are valid on every connection and can be shared. It
+doesn't use Huffman coding either. That would save only a few dozen bytes per block, and on a new connection it would
+take longer than all other work on the headers.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Decoder:
         return position, size
 
     def _read_integer(self, block: bytes, position: int, number: int) -> tuple[int, int]:
-        """Reads the octets after a prefix with all bits set (RFC 7541, section 5.1)."""
+        """Reads the rest of an integer that is too large for its first octet (RFC 7541, section 5.1)."""
         for shift in range(0, 7 * INTEGER_OCTETS_MAX, 7):
             octet = block[position]
             position += 1
@@ -193,7 +193,7 @@ class Decoder:
 
 
 TABLE_SIZE_ZERO = b"\x20"
-"""A table size update to 0. It tells a peer that allows less than the default size that we use no dynamic table."""
+"""The instruction that sets our dynamic table's size to 0. We send it if the peer demands a smaller table."""
 
 
 def encode_block(fields: Iterable[Field]) -> bytes:

@@ -50,7 +50,7 @@ class Http2Limits:
     connection_window_bytes: int = 4 * MIB
     """Bytes that the peer may have in flight on the connection; at least 65,535 (RFC 9113, section 6.9.2)."""
     unread_bytes_max: int = 8 * MIB
-    """The limit on unread bytes. Up to this limit, received bytes are returned to the connection's window at once."""
+    """How many received bytes may be unread before flow control slows the peer down on the whole connection."""
     control_output_bytes_max: int = 256 * KIB
     """The maximum size of the responses to control frames that may wait for `Connection.output`."""
     closed_streams_max: int = 4_096
@@ -110,7 +110,8 @@ KINDS = (
 )
 """The names of the counters.
 
-A flood is counted once, because it ends its connection. A counter with a plural name counts every occurrence.
+A counter such as `ping_flood` counts the connections that were closed for exceeding a limit. A counter with a plural
+name, such as `unknown_frames`, counts every occurrence.
 """
 
 
@@ -143,7 +144,7 @@ _KIND_OF_CODE: dict[int, str] = {
 
 
 KNOWN_REASONS = {"ping_flood": "too_many_pings"}
-"""Reasons that gRPC clients recognise: after `too_many_pings` they ping less often."""
+"""The GOAWAY texts that gRPC clients recognise, by counter name. After `too_many_pings`, they ping less often."""
 
 
 class LeakyBucket:

@@ -52,7 +52,7 @@ class ServerConnection(Connection):
             self._out.append(goaway(STREAM_ID_MAX, ErrorCode.NO_ERROR, b""))
 
     def finish(self, code: int = ErrorCode.NO_ERROR, reason: bytes = b"") -> None:
-        """Sends the id of the last stream that is served; newer streams are ignored (section 6.8)."""
+        """Sends the final GOAWAY, with the id of the last accepted stream. Later streams are ignored (section 6.8)."""
         if not self._ended:
             self._out.append(goaway(self._stop_accepting_streams(), code, reason))
 

@@ -72,7 +72,7 @@ def _consul_item(prefix: bytes, raw: Raw) -> Item:
 
 
 def of_etcd(text: str) -> Iterator[Item]:
-    """Yields the keys of etcdctl's output. A key with a lease gets the session 1, which only marks it as leased."""
+    """Yields the keys of etcdctl's output. A key with a lease gets the placeholder session id 1."""
     reply, has_values = msgspec.json.decode(text, type=_EtcdReply), False
     if reply.more or reply.count != len(reply.kvs):
         raise ValueError(

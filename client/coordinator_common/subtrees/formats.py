@@ -23,7 +23,8 @@ CELL_LENGTH_MAX = 1 << 27
 _FORMULA = re.compile(r"'*[=+\-@\t\r]")
 """Matches the start of a cell that a spreadsheet would evaluate as a formula.
 
-It also matches if the cell begins with the quotes (`'`) that escape a formula.
+An export escapes such a cell with a leading `'`, and an import removes that quote. The pattern also matches after
+leading quotes, so that a value which really begins with `'=` survives the round trip.
 """
 _FRAGILE = re.compile("[\r\0]")
 """Matches the characters that may not survive in a text file whose line ends get converted."""
@@ -131,7 +132,7 @@ class ExportReader:
         Such a file may be truncated, but some editors also save complete files that way.
         """
         self.number = 0
-        """The number of the line at which the last item begins, or at which the JSON document with that item begins."""
+        """The line number of the item that was read last. For a multi-line JSON document, it is the first line."""
 
     def items(self) -> Iterator[Item | None]:
         """Yields the items, and None for other lines, so that the caller can pause."""

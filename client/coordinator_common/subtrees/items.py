@@ -1,7 +1,8 @@
 """The items that a subtree consists of: keys, and the folders that contain them.
 
-A folder is a prefix that ends with a slash. It is not a key, but it has the sequence counters for its children. Among
-znodes it also has the ACL of the parent znode, which says who may list, create and delete the children.
+A folder is a prefix that ends with a slash. It is not a key, but it has the sequence counters for its children. If the
+children are ZooKeeper znodes, the folder also has their parent znode's ACL, which says who may list, create and delete
+the children.
 """
 
 from __future__ import annotations
@@ -51,7 +52,10 @@ class ZnodeDetails(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unk
 
 
 class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """The metadata of an item. Unknown fields are refused, because they could be restrictions that must not be lost."""
+    """The metadata of an item.
+
+    Unknown fields are refused. Such a field could restrict access to the key, so ignoring it would be unsafe.
+    """
 
     flags: _Unsigned | None = None
     """Consul's flags. If they are None, as in files of earlier releases, an existing key keeps its own flags."""
@@ -60,7 +64,10 @@ class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_
     """For a folder, the next number that a put with `sequence` gets."""
     znode: ZnodeDetails | None = None
     author: str = ""
-    """The key's author. It is only set for keys that act with their author's rights; see `kinds.acts_for_author`."""
+    """The user who wrote the key. It is only set for keys, such as webhooks, that use that user's permissions.
+
+    See `kinds.acts_for_author`.
+    """
     outlives_session: bool = False
     """Whether the key is one of Consul's locks, which is released rather than deleted when its session ends."""
 

@@ -95,7 +95,7 @@ _ROUND = re.compile(rb"/double-barriers/[^/]+/open")
 _ZNODE_CONTENDER = re.compile(rb".*[0-9]{10}|[0-9a-f]{32}")
 """Matches the name of a sequential znode, or of a lease of kazoo's semaphore."""
 _CONSUL_SEMAPHORE = 0xE0F69A2BAA414DE0
-"""Consul's flags for the keys of a semaphore. One of these keys lists the holders, and has no session."""
+"""The flags value with which Consul marks a semaphore's keys, including its holder list, which has no session."""
 
 
 def kind_of(item: Item) -> Kind:
@@ -141,13 +141,16 @@ def _reserved(key: bytes) -> Kind:
 
 
 def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
-    """Returns whether a key takes effect with its author's rights, so that a copy by another user could do more.
+    """Returns whether the cluster acts on a key with the permissions of the user who wrote it.
 
-    Such keys are webhooks, the records of machines, and instances that have alias checks or were registered through
-    Eureka, which can list an instance under further names. An instance that can't be decoded here counts too, because
-    another decoder may find more in it.
+    Such a key would gain permissions if a more privileged user became its author by copying it.
 
-    `curator` is the prefix of the znodes that become instances if their authors may register them.
+    This applies to webhooks, the records of machines, and instances with alias checks. It also applies to instances
+    registered through Eureka, which can be listed under additional service names. An instance that can't be decoded
+    here is included to be safe, because another JSON decoder might accept it.
+
+    `curator` is the prefix of the znodes of Apache Curator's service discovery. Such a znode is listed as an instance
+    only if its author may register that service.
     """
     if _reserved(key) is Kind.OWNED:
         return True

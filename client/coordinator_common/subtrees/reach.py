@@ -39,9 +39,10 @@ class Coverage:
 
         Returns None if no key may be deleted.
 
-        `selected` is the common prefix of the items under `prefix`, for a file that may have other items, too.
-        `renamed` says that the keys are imported under another prefix, whose neighbouring keys the file knows nothing
-        about.
+        The file may also have items outside `prefix`. `selected` is the common prefix of only the items inside it.
+
+        `renamed` says that the keys are imported under another prefix. The result is then narrowed to a folder if
+        possible, so that an import to `/app` doesn't delete the keys below `/app2/`.
         """
         stated, common = self.stated, selected if self.common is None else self.common
         if common is None and stated is not None:
@@ -62,7 +63,7 @@ class Coverage:
 
 
 def in_consul(name: bytes, consul_prefix: bytes) -> bytes:
-    """Returns the key that a name means when a Consul file is imported.
+    """Converts a key or prefix that a user gives for the import of a Consul file to the key in this cluster.
 
     A name without a leading slash is a key of Consul, so it is put below `consul_prefix` unless it already begins with
     that prefix.

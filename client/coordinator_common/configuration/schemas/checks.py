@@ -25,7 +25,10 @@ from coordinator_common.configuration.yaml_text import scalar
 
 COMPILED_MAX = 16
 HIDDEN = "the value"
-"""The text that replaces values in errors, because the author of a schema may not be allowed to read the document."""
+"""The text that validation errors show in place of the invalid value.
+
+Values are hidden because a user who writes a schema sees these errors, and may lack permission to read the document.
+"""
 
 
 class Unfit(Exception):
@@ -94,8 +97,8 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
         document = Binder(merged).document(shape_of_schema(compiled.schema, text_only))
         faults = _faults(validator, document)
         if text_only and faults:
-            # In these formats all values are text. Read a text that doesn't fit as a number or boolean, and check
-            # again.
+            # In `.env` and `.properties` files, all values are strings. Try to convert each string that the schema
+            # refused to a number or boolean, and validate again.
             for fault in faults:
                 _read_text(document, fault.instance_path)
             faults = _faults(validator, document)
@@ -106,7 +109,7 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
 def _faults(
     validator: jsonschema_rs.Validator, document: Any
 ) -> list[jsonschema_rs.ValidationError]:
-    """Returns the validation errors. Values with placeholders pass, because only programs know what they become."""
+    """Returns the validation errors, except for values with placeholders, which each program replaces by itself."""
     return [
         fault
         for fault in validator.iter_errors(document)
@@ -115,7 +118,7 @@ def _faults(
 
 
 def _find(document: Any, path: Sequence[str | int]) -> Any:
-    """Returns the value at the path of an error, or None. The validator reports a key of digits as an integer."""
+    """Returns the value at the path of an error, or None. In such a path, a mapping key such as "80" is an integer."""
     for part in path:
         if isinstance(document, dict):
             document = document.get(str(part))

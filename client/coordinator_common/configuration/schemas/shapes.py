@@ -1,6 +1,7 @@
 """Derives a `Shape` from a JSON Schema.
 
-The shape converts a document as a program's settings type would, so the schema checks the values that programs get.
+A shape describes the expected structure of a document. Before validation, the document is converted to that structure,
+as it is for a program's settings type. The schema therefore checks the values in the form that programs get.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ class _Schema:
         if "$ref" in schema and schema.keys() <= {"$ref", "title", "description", "default"}:
             return self.shape(self._referred(schema["$ref"]), depth + 1)
         if id(schema) not in self._known:
-            # A schema may refer to itself. Register an empty shape first, for such references, and then fill it in.
+            # A schema may refer to itself. To avoid endless recursion, cache an empty shape first and fill it in
+            # afterwards.
             found = self._known[id(schema)] = Shape()
             vars(found).update(vars(self._build(schema, depth + 1)))
         return self._known[id(schema)]
