@@ -105,7 +105,7 @@ class SessionExists(AlreadyExists):
 
 
 class Compacted(RequestRefused):
-    """The history of the requested revision was compacted."""
+    """The requested revision is too old: the cluster has deleted (compacted) that part of its history."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class FutureRevision(RequestRefused):
 
 
 class FenceStale(RequestRefused):
-    """A guarded (fenced) write was refused because the lock, permit or leadership is not held any more."""
+    """A write was refused because it requires a lock, semaphore permit or leadership that is no longer held."""
 
 
 class LimitExceeded(RequestRefused):
@@ -187,10 +187,9 @@ class PartlyDeleted(CoordinatorError):
 class OutcomeUnknown(CoordinatorError):
     """A write was sent and its answer was lost: the write may have been applied, or may still be applied.
 
-    By default, the client numbers its writes within a request session, which is a session that it opens for this
-    purpose. So the client can retry a write, and the cluster applies the write at most once. A numbered write raises
-    this error only at its deadline, or when the request session has ended. Before you repeat the write yourself, read
-    the key or use a condition, so that the write can't be applied twice.
+    By default, the client retries such a write, and uses an internal session to ensure that it is applied at most once.
+    This error is then raised only if the call's timeout has passed, or if that session has ended. Before you repeat the
+    write yourself, read the key or use a condition, so that the write can't be applied twice.
     """
 
 
@@ -213,7 +212,8 @@ class NoInstance(CoordinatorError):
 class NotUsableHere(CoordinatorError, RuntimeError):
     """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
 
-    It is also raised if a test that uses a fixture of Coordinator calls the developer's own cluster.
+    It also protects your data in tests. A test that uses one of Coordinator's pytest fixtures gets this error if it
+    calls your own cluster instead of the test cluster.
     """
 
 

@@ -43,7 +43,7 @@ class Usage:
     """The number of keys whose last write was made by the user."""
     sessions: int
     space_bytes: int
-    """The space that the user's keys and sessions take, including the results that are stored for retried writes."""
+    """The space that the user's keys and sessions take, including the replies kept in case a write is retried."""
     watches: int
     """The number of the user's watches on the member that answered.
 

@@ -94,7 +94,7 @@ class MemberStatus:
     """A hash of the member's state, in hexadecimal; empty if not requested."""
     uptime_s: float = 0.0
     state_size_bytes: int = 0
-    """The total size of the keys, their history, the sessions, and the results that are stored for retried writes."""
+    """The total size of the keys, their history, the sessions, and the replies kept in case a write is retried."""
     history_size_bytes: int = 0
     state_size_bytes_max: int = 0
     """The limit for `state_size_bytes`. Above it, writes that add to the state are refused."""
@@ -108,7 +108,10 @@ class MemberStatus:
     format_max: int | None = None
     """The newest format version that the member supports."""
     format_held: bool = False
-    """Whether the member holds back the cluster's switch to `format_max`; see `Client.finalize_upgrade`."""
+    """Whether this member keeps the cluster on an older data format, so that nodes can still be downgraded.
+
+    `Client.finalize_upgrade` ends that.
+    """
     certificate_expiry: datetime | None = None
     """The earliest expiry time of the certificates and CAs that the member uses; None if it reports none."""
     backup_time: datetime | None = None

@@ -219,13 +219,16 @@ class RangeResult:
     kvs: tuple[KeyValue, ...]
     """The returned keys, in ascending order."""
     count: int
-    """The number of matching items (keys and children) after the request's `start_after`, regardless of its `limit`."""
+    """How many keys and `children` the request matches, regardless of its `limit`.
+
+    With `start_after`, only the items after that key are counted.
+    """
     more: bool
-    """Whether there are further items, because `limit` or (in a transaction) the size of the reply was reached."""
+    """Whether more keys match than were returned. The cause is `limit`, or the size limit of a transaction's reply."""
     revision: int
     """The revision that was read."""
     children: tuple[bytes, ...] = ()
-    """The distinct key prefixes that end at the request's `delimiter`, if any, like the folders in a listing."""
+    """The subfolders, if the request had a `delimiter`. Each is a key prefix that ends at the next delimiter."""
     cluster_id: int = field(default=0, compare=False, repr=False)
     """The id of the cluster that `revision` belongs to; 0 for a range within a transaction."""
 

@@ -27,7 +27,7 @@ class WebhookDelivery:
 
     time: datetime | None
     revision: int
-    """The newest revision that the request covered."""
+    """The revision up to which this request reported changes to the webhook's URL."""
     attempts: int
     duration_s: float
     status: int | None

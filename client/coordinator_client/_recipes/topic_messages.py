@@ -39,8 +39,8 @@ class TopicMessage:
     revision: int
     """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`.
 
-    If one write has stored several messages, as a move of keys does, all but the last have a negative number here,
-    which tells `read` their place within that revision.
+    Several messages can share one revision, for example after the topic's keys were moved. All but the last of them
+    then have a negative number here. That number encodes the message's exact position, and works as `after` too.
     """
 
     @property

@@ -151,12 +151,12 @@ class PowerOfTwo:
 class ConsistentHash:
     """Sends all calls with the same key to the same instance.
 
-    Adding or removing an instance moves few keys (Karger 1997).
+    When an instance is added or removed, most keys stay with the same instance as before (Karger 1997).
 
     An instance's id determines which keys it gets. If it was registered without an id, its address and port are used
-    instead, so it gets the same keys after a restart. While several such instances share an address and a port, their
-    named ports tell them apart. Calls without a key, or with an empty one, go to random instances, and the first such
-    call logs a warning.
+    instead, so it gets the same keys after a restart. If several such instances have the same address and port, their
+    additional ports (`ports`) are used as well. Calls without a key, or with an empty one, go to random instances, and
+    the first such call logs a warning.
     """
 
     def __init__(self) -> None:
@@ -242,9 +242,9 @@ class Call:
 
     A cancellation or Ctrl-C, which don't derive from `Exception`, counts as neither a success nor a failure.
 
-    Raise errors that are not the instance's fault, such as one for HTTP status 404, after the block. Otherwise they
-    eject a healthy instance. If a library raises them within the block, catch them there and call `done` before you
-    raise them again.
+    Some errors are not the instance's fault, such as HTTP status 404. Raise them after the `with` block, or the
+    balancer counts them as failures and may stop calling a healthy instance. If a library raises them within the block,
+    catch them there and call `done` before you raise them again.
     """
 
     def __init__(self, balancer: Balancer, instance: Instance) -> None:
@@ -280,9 +280,10 @@ class Call:
 class Balancer(forks.Checked):
     """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
 
-    An instance is healthy if its status is `passing` or `warning`. An instance is ejected, and so gets no calls, for a
-    while if this program's calls to it fail. If no instance is healthy, the calls go to the spare instances
-    (`Instance.spare`). These may still work: they are unhealthy only because the cluster has lost contact with them.
+    An instance is healthy if its status is `passing` or `warning`. If this program's calls to an instance keep failing,
+    the balancer ejects the instance: it sends it no calls for a while. If no instance is healthy, the calls go to the
+    spare instances (`Instance.spare`). These may still work: they are unhealthy only because the cluster has lost
+    contact with them.
     """
 
     def __init__(
@@ -332,9 +333,9 @@ class Balancer(forks.Checked):
     ) -> Call:
         """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy or spare.
 
-        `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID counts as its text,
-        as it does for feature flags. An instance for which `avoid` returns True only gets the call if there is no other
-        instance.
+        `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID is converted to a
+        string, so 42 and "42" are the same key. An instance for which `avoid` returns True only gets the call if there
+        is no other instance.
         """
         if not isinstance(key, (str, bytes, bytearray, memoryview)):
             if not (isinstance(key, Number | UUID) and is_user_id(key)):
