@@ -215,9 +215,8 @@ def overruled(versions: Sequence[Rollout]) -> Rollout | None:
         if not written.schedule and now.steps and _is_next_step(now, written):
             now = now.moved(written.percent, written.steps)
         elif not written.steps and written.percent > now.percent:
-            now = (
-                written  # A write that raises the percentage and schedules no steps is always kept.
-            )
+            # A write that raises the percentage and schedules no steps is always kept.
+            now = written
         else:
             now = keep_stopped(now, written)
     return None if now.steps else now
