@@ -23,6 +23,7 @@ from coordinator.state.commands import (
     Target,
     Txn,
     Write,
+    unchanged,
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure, TxnResult
@@ -55,8 +56,7 @@ def nothing_new(selector: Selector, revision: int) -> Compare:
 
 def unchanged_since(key: bytes, before: KeyValue | None) -> Compare:
     """Returns the condition that a key is still as it was read. `before` is None if the key did not exist."""
-    revision = 0 if before is None else before.mod_revision
-    return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, revision)
+    return unchanged(key, 0 if before is None else before.mod_revision)
 
 
 async def run_all(
