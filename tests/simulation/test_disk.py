@@ -57,7 +57,7 @@ def test_data_after_a_failed_sync_is_readable_until_the_power_fails() -> None:
 
 
 def test_names_after_a_failed_sync_are_saved_with_the_next_change() -> None:
-    """A sync saves all names in the folder, but does nothing if there was no change since the last one."""
+    """`sync_folder` makes file names durable only if the folder has changed since the last call, even a failed one."""
     for change in (False, True):
         left = set()
         for seed in range(50):

@@ -33,7 +33,8 @@ def load(slices: list[bytes]) -> StateMachine:
 def kept_of(machine: StateMachine) -> list[tuple[KeyValue, int]]:
     """Returns the keys, each with its session's TTL instead of the session's id.
 
-    Consul's records move with their sessions.
+    The keys that describe Consul sessions are left out, because their names contain the session id, which changes in
+    the new cluster.
     """
     found = machine.range(Range(Selector(b"", b"")))
     assert not isinstance(found, Failure)

@@ -372,7 +372,7 @@ def test_a_delete_of_too_many_keys_is_refused_without_reading_them(
 def test_the_work_does_not_depend_on_freed_memory(ten: Store) -> None:
     """Deleted keys count towards the work of a historical read while they are in history.
 
-    Keys that only wait for `tidy` do not count.
+    After compaction they no longer count, even if `tidy` has not freed their memory yet.
     """
     ten.run(DeleteRange(Selector(b"0", b"5")))
     ten.run(DeleteRange(Selector(b"5", b"8")))
