@@ -132,8 +132,8 @@ class Accounts(io.LoopBound):
     ) -> model.ApiToken:
         """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
 
-        `secret` is the secret to give the token, for programs that already send this secret. By default, a random
-        secret is generated.
+        By default, the token gets a random secret. To keep using a secret that your programs already send, pass it as
+        `secret`.
         """
         request = auth_pb2.CreateTokenRequest(
             user=validation.text(user, "user"),

@@ -29,7 +29,7 @@ class CacheChanges(Reader[CacheChange]):
 class Cache(LiveView[CacheChange]):
     """A copy of all keys with a prefix, updated in the background; made by `Client.cache`.
 
-    Use it as a context manager: when the block is entered, the copy is complete and not older than that moment. The
+    Use it as a context manager: when the block is entered, the copy is complete, and includes all earlier writes. The
     cache always shows the keys as of a single revision, and never goes back to an older revision. While no node can be
     reached, it shows the last known keys, and `stale` is True. Reads only use memory, and never wait for the network.
 

@@ -72,9 +72,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     moves to the next one. While the client makes many calls, it sends them to the leader, if the leader is one of its
     endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s` given to `connect`.
 
-    The client gives each write a sequence number, which the cluster records in a session that the first write opens. So
-    it can send a write again when the answer is lost, and the cluster still applies the write only once. `connect` can
-    turn this off.
+    If the answer to a write is lost, the client sends the write again. Each write has a sequence number, so the cluster
+    recognises the retry and applies the write only once. The client opens an internal session for these numbers at its
+    first write. `connect(numbered_writes=False)` turns this off.
 
     Every call may raise Unavailable and InvalidArgument. Every read may also raise DeadlineExceeded, and every write
     may raise OutcomeUnknown.
@@ -134,7 +134,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def close(self) -> None:
         """Closes all connections. Sessions and registrations that were not closed end after their TTL.
 
-        The session that numbers the client's writes is closed too, if a node answers within a second.
+        The client has an internal session, with which the cluster recognises retried writes. That session is closed
+        too, if a node answers within a second.
         """
         # Use a new `Cleanup` rather than the connection's. `_close` waits for all work of the connection's `Cleanup`,
         # so if it ran there, it would wait for itself.
@@ -318,18 +319,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         With `healthy`, the view shows only instances whose status is `passing` or `warning`. If there are none, the
-        view shows the instances that the cluster still lists although their sessions were lost, which it does when too
-        many are lost at once (self-preservation). `tag` and `zone` limit the view to instances with that tag or in that
-        zone. If `proxies` is False, the view shows the instances themselves, even if the service publishes proxies in
-        their place. `on_error` is called in the background with the error when the view can't be kept up to date; see
-        the view's `error`.
+        view shows the spare instances (`Instance.spare`). These lost their sessions together with many others. That
+        suggests a network failure, so they may still work. `tag` and `zone` limit the view to instances with that tag
+        or in that zone. If `proxies` is False, the view shows the instances themselves, even if the service publishes
+        proxies in their place. `on_error` is called in the background with the error when the view can't be kept up to
+        date; see the view's `error`.
 
         `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
-        With `allow_stale`, the view may also open with the last instances known to a node that is cut off from the
-        majority. Before it opens with those instances, the view spends `keep_wait_s` more seconds looking for an
-        up-to-date node. The view is `stale` until it finds such a node.
+        A node that is cut off from the majority may have outdated instances. `allow_stale` lets the view open with that
+        node's data, if it finds no up-to-date node within another `keep_wait_s` seconds. The view is then `stale` until
+        it finds an up-to-date node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -358,7 +359,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a view of all services whose names begin with `prefix`, including services that appear later.
 
         The view uses a single watch. The other parameters are the same as for `discover`, and apply to each service.
-        The user needs the right to discover every possible service with this prefix.
+        The user's read permission must cover the whole prefix, and not only the services that exist now.
         """
         callbacks.check(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
@@ -484,8 +485,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         A rollout gives a variant to a percentage of users, and scheduled steps can raise that percentage later. If the
         new definition lowers the percentage but still contains the steps that were scheduled before, the cluster
         removes those steps. A flag that was switched off with `switch_flag` stays off, whatever the new definition
-        says. In both cases, this call logs a warning. It also warns if the definition takes the on variant away from
-        users, for example because the flag was switched on and the definition says off.
+        says. In both cases, this call logs a warning. It also warns if the new definition turns the feature off for
+        users who had it. That happens, for example, if somebody has switched the flag on, and the definition's default
+        is off.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import put_flag

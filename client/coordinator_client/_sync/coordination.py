@@ -114,7 +114,9 @@ class Coordination(KeySpace):
         ttl: float = FORMER,
         disconnect_grace: float | None = FORMER,
     ) -> api.Semaphore:
-        """Returns one permit of a semaphore that has `permits` of them: a context manager with `acquire` and `release`.
+        """Returns a semaphore that at most `permits` holders can acquire at once.
+
+        The returned object holds one permit at a time. Use it as a context manager, or call `acquire` and `release`.
 
         All programs must use the same number of permits, 1 to 1,000,000.
         """

@@ -179,7 +179,10 @@ class Flags(LiveView[str]):
 
     @property
     def stale(self) -> bool:
-        """Whether the flags get no updates now. They are then the last known flags, perhaps from a file."""
+        """Whether the flags may be outdated, because the client currently receives no updates from the cluster.
+
+        Evaluations then use the last known flags, which may have been loaded from the file `keep_in`.
+        """
         return not (self._from_node and self._following)
 
     # --- updates --------------------------------------------------------------------------------

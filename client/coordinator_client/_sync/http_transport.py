@@ -39,10 +39,12 @@ def http_transport(
     `view` is an open view of the service, from `Client.discover`. The host in URLs must be the service's name, or
     `host` if that is given, and the instances' certificates must be valid for that name. For `policy`, `tag`, `zone`
     and `ejection`, see `ServiceView.balancer`. `port` is the name of an entry in the instances' `ports`, to use instead
-    of their main port. `hash_key` is the header whose value a ConsistentHash policy hashes. `retries` is how many times
-    a failed request is sent again if an instance may already have processed it; only idempotent requests are repeated
-    in that case. `retry_s` is the number of seconds after which a request is no longer sent again. `verify`, `http1`,
-    `http2` and `limits` are passed to the `httpx.HTTPTransport` of each instance.
+    of their main port. `hash_key` is the header whose value a ConsistentHash policy hashes.
+
+    A request may fail after an instance has received it. It is then retried only if it is idempotent, and at most
+    `retries` times. No retry begins after `retry_s` seconds.
+
+    `verify`, `http1`, `http2` and `limits` are passed to the `httpx.HTTPTransport` of each instance.
 
     Requests carry the host of the URL in the header `Host`. Django answers 400 unless that host is in `ALLOWED_HOSTS`.
 

@@ -211,8 +211,8 @@ class KeySpace(io.LoopBound):
 
         The versions reach back to the last compaction. For configuration documents and feature flags they can reach
         back further, because the cluster archives old versions of these keys. With `prefix`, the result has the
-        versions of all keys that begin with `key`, which must lie below /config/ or /flags/. The changes of one
-        revision are never split, so the result may then be longer than `limit`.
+        versions of all keys that begin with `key`, which must lie below /config/ or /flags/. If one transaction changed
+        several of these keys, all its changes are returned together, even if that exceeds `limit`.
 
         `limit` is the largest number of versions to return; 0 returns all. `before_revision` limits the result to
         versions before that revision. Use it to continue after the last version that an earlier call returned.
@@ -305,11 +305,11 @@ class KeySpace(io.LoopBound):
     ) -> model.DeleteResult:
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
 
-        The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. `in_parts`
-        deletes any number of keys, in ascending order and in parts of a few thousand keys each. Other programs then see
-        the parts disappear one after the other, and `timeout_s` applies to each part. After each part, `on_part` is
-        called with the result of that part, and `progress` with the number of keys deleted so far. If a part fails
-        after others have succeeded, the call raises PartlyDeleted.
+        The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. With
+        `in_parts`, there is no such limit: the keys are deleted in ascending order, a few thousand per request. Other
+        programs then see the parts disappear one after the other, and `timeout_s` applies to each part. After each
+        part, `on_part` is called with the result of that part, and `progress` with the number of keys deleted so far.
+        If a part fails after others have succeeded, the call raises PartlyDeleted.
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):

@@ -179,7 +179,7 @@ class LiveView(Opening, Generic[Item]):
         """The error that currently prevents background updates; None if there is no such error.
 
         Examples are PermissionDenied, LoginFailed, and Unavailable if no node has answered within the client's timeout.
-        Just after the connection to a node broke, the value is still None. The client keeps trying in the background,
+        A broken connection is not an error until that timeout has passed. The client keeps trying in the background,
         and catches up when the cause is gone.
         """
         return self._error

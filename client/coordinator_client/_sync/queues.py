@@ -253,8 +253,9 @@ class ItemQueue(io.LoopBound):
 class Queue(ItemQueue):
     """A queue: first in, first out; made by `Client.queue`.
 
-    Items are taken in the order in which they were put, except that programs that take at the same moment choose among
-    the next few items. The keys are /queues/<name>/items/… and /queues/<name>/claims/….
+    Items are taken in the order in which they were put. The order is not strict when several programs take items at the
+    same moment: each then picks one of the first few items, so that they don't all compete for the same one. The keys
+    are /queues/<name>/items/… and /queues/<name>/claims/….
     """
 
     def __init__(self, keys: KeySpace, name: str) -> None:

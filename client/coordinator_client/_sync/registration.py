@@ -116,16 +116,19 @@ class Registration(Opening):
     a `drain_s`, the instance is first `draining` for that many seconds. If an `Exception` ends the block, the instance
     is `critical` instead of `draining`, so that it counts as failed.
 
-    A new registration replaces an existing registration with the same id, so that a program can be restarted. The
-    replaced registration writes its instance again when the newer registration is gone. An instance is also registered
-    again, with its previous state, after its session has ended or its key was deleted. If an operator deregistered the
-    instance, it stays removed. If a health check removed the instance, it stays removed as long as its session lives.
+    A new registration replaces an existing registration with the same id, so that a program can be restarted. If the
+    older program keeps running, it waits until the newer program's registration has ended, and then registers its own
+    instance again. An instance is also registered again, with its previous state, after its session has ended or its
+    key was deleted. If an operator deregistered the instance, it stays removed. If a health check removed the instance,
+    it stays removed as long as its session lives.
 
     If no node can be reached for longer than the TTL, the client considers the session lost. The cluster may still have
     that session, for example after an outage of the whole cluster. The registration then resumes the session, and
-    programs that watch the service see no change. The exception is a session that the program has obtained from the
-    property `session`. Such a session may own other keys, such as locks, which must be deleted once the program was
-    told of the loss, so the registration opens a new session instead.
+    programs that watch the service see no change.
+
+    The session is not resumed if the program has read the property `session`. The program may have stored other keys
+    under it, such as locks, and now believes that they are lost. So that those keys are really deleted, the
+    registration opens a new session instead.
     """
 
     def __init__(

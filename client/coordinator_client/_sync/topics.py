@@ -150,9 +150,9 @@ class TopicReader(Closing, Iterating[TopicMessage]):
     def revision(self) -> int:
         """The revision of the last message that was returned.
 
-        Before the first message, it is the revision after which the reader starts. A reader of only new messages learns
-        that revision when its block is entered, or else in its first `next`. Pass the value to `Topic.read(after=…)` to
-        continue there. A reader that starts after an id has 0 here until its first `next`.
+        Before the first message, it is the revision after which the reader starts. With `after=None`, that revision is
+        only known once the `with` block is entered or `next` is called. Pass the value to `Topic.read(after=…)` to
+        continue there. If `after` was a message id, the value is 0 until the first call of `next`.
         """
         if self._only_new and not self._after:
             return max(self._watch.next_revision - 1, 0)

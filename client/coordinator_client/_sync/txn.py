@@ -55,9 +55,9 @@ class Txn(io.LoopBound):
     def commit(self, *, bulk: bool = False, timeout_s: float | None = None) -> TxnResult:
         """Executes the transaction atomically, in one revision.
 
-        With `bulk`, a transaction that only compares, puts and deletes single keys is limited in size by the cluster's
-        setting `import_keys_max` instead of `txn_ops_max`. Raises OutcomeUnknown if the transaction writes and its
-        answer was lost. Also raises SessionNotFound, InvalidArgument or LimitExceeded.
+        `bulk` allows a larger transaction: its limit is the cluster's setting `import_keys_max` instead of
+        `txn_ops_max`. Such a transaction may only compare, put and delete single keys. Raises OutcomeUnknown if the
+        transaction writes and its answer was lost. Also raises SessionNotFound, InvalidArgument or LimitExceeded.
         """
         nested = Nested(self._when, self._then, self._otherwise)
         request = nested.message()
