@@ -135,9 +135,9 @@ def keys_options(command: CommandT) -> CommandT:
     for decorate in (
         click.option(
             "--range-end", type=arguments.key, metavar="KEY",
-            help='Select the range from the argument KEY up to, but not including, this key.',
+            help="Select the range from the argument KEY up to, but not including, this key.",
         ),
-        click.option("--prefix", is_flag=True, help='Select all keys that start with KEY.'),
+        click.option("--prefix", is_flag=True, help="Select all keys that start with KEY."),
     ):  # fmt: skip
         command = decorate(command)
     return command

@@ -48,7 +48,9 @@ class _Attempt:
     """
 
     def place(self) -> list[int]:
-        """Returns the sort key. Attempts whose source and name have both waited longest for a turn go first."""
+        """Returns the sort key. Attempts are sorted by the later of `source_turn` and `name_turn`, and then by the
+        earlier one.
+        """
         return sorted((self.source_turn, self.name_turn), reverse=True)
 
 

@@ -67,7 +67,7 @@ class Wanted(Protocol):
         ...
 
     async def note_authentication(self, *, off: bool) -> None:
-        """Saves for the agent's next start whether the cluster has authentication off."""
+        """Saves whether the cluster's authentication is off, so that the agent knows this after a restart."""
         ...
 
 
@@ -265,8 +265,8 @@ class Sync:
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
                     # Pause before retrying a refused write. The pause ends early if the entry changes, for example by
-                    # getting a new token. Nothing could end the pause early for a removal, so removals are retried
-                    # without it.
+                    # getting a new token. A removal has no entry that could change, so a refused removal is retried
+                    # after the next successful heartbeat instead.
                     lasting = error.code < 500 and entry is not None
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:

@@ -118,7 +118,8 @@ class Encryption:
         new, reason = connection not in self._admitted, ""
         if new or self.has_revocations:
             reason = self._refusal_of_pem(pem, int(time.time()) if new else None)
-        # An unknown CA only matters in a resumed TLS session. In a full handshake, grpcio has verified the CA.
+        # A certificate whose CA can't be found is refused only if the TLS session was resumed. In a full handshake,
+        # grpcio has verified the CA.
         if reason and (resumed or reason != UNKNOWN):
             report_refused_handshake(peer.rpartition(":")[0], reason)
             return reason

@@ -221,8 +221,8 @@ class Limits(Section):
     )
     audit_entries_per_min_max: int = limit(
         200,
-        "Maximum number of distinct logins that the audit log records in full per minute. The same limit applies "
-        "separately to denied requests. Further events are only counted.",
+        "Maximum number of logins per minute that get their own entry in the audit log. Identical logins count as "
+        "one. The same limit applies separately to denied requests. Further events are only counted.",
     )
     guard_share_percent: int = limit(
         50,

@@ -42,7 +42,7 @@ class GroupSignals:
         self._seen = 0
         """A bit mask of the received signals that `take` has not consumed yet."""
         self.quiet_s = 0.0
-        """A time of `clock.now_s` that precedes all signals that `take` has not consumed yet."""
+        """A reading of `clock.now_s`. Any signal that is still waiting for `take` arrived after this time."""
 
     def start(self) -> None:
         """Starts a new `cat`. Replacing the process is the only way to clear its pending signals."""

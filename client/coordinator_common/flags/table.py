@@ -25,7 +25,7 @@ PREFIX = ROOT.encode()
 
 
 class Record(Protocol):
-    """A key with its value, as the client library or a node has it."""
+    """Any object with a `key` and a `value`, so that the library and the server can each pass their own type."""
 
     @property
     def key(self) -> bytes: ...
@@ -122,7 +122,7 @@ def no_definition(key: str, fault: str) -> Evaluation:
 
 
 def name_of(key: bytes) -> str:
-    """Returns the name of the flag in a key."""
+    """Returns the name of the flag that is stored under `key`."""
     return key.removeprefix(PREFIX).decode(errors="surrogateescape")
 
 

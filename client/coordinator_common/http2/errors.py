@@ -1,4 +1,6 @@
-"""Error codes of HTTP/2, and the exceptions for mistakes of a peer, which never leave this package.
+"""HTTP/2 error codes, and the exceptions for a peer's protocol violations.
+
+These exceptions are caught inside this package.
 
 Http2Error
 ├── ConnectionFailure    ends the connection (RFC 9113, section 5.4.1)
@@ -44,8 +46,11 @@ class ConnectionFailure(Http2Error):
 
 
 class Malformed(Http2Error):
-    """The fields of a block break a rule of HTTP."""
+    """A header block contains fields that are not valid in HTTP."""
 
 
 class HeaderListTooLarge(Http2Error):
-    """The fields of a block are too many or too long; the dynamic table was updated nevertheless."""
+    """A header block has too many fields, or too long ones.
+
+    HPACK's dynamic table was still updated, so later blocks can be decoded.
+    """

@@ -358,8 +358,8 @@ class SubtreeApi:
 
         The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. An existing key stays in
         its current session. A deleted key returns to its former session; if that session has ended, the request fails
-        with 412. A key that had its own TTL is an exception: after its deletion, it can be restored for as long as that
-        TTL. Its TTL then starts again.
+        with 412. A key that had its own TTL is an exception: it can be restored if the time since its deletion is less
+        than that TTL. Its TTL then starts again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))

@@ -30,7 +30,8 @@ from coordinator.state.view import with_prefix
 QUERIES = ROOT + b"queries/"
 """The prefix of the keys that store queries. It is followed by the query's name in lower case.
 
-A query without a name is stored under its id, unless it is a template.
+An unnamed query uses its id in place of the name. An unnamed template, which matches every name, is stored at the
+prefix itself.
 """
 QUERIES_MAX = 1_000
 SIZE_BYTES_MAX = 4_096
@@ -171,7 +172,8 @@ class PreparedQueries:
         self._keys: dict[bytes, list[bytes]] = {}
         """An index for finding queries by id.
 
-        The JSON of a stored query begins with its id. This dict maps that beginning to the keys whose values have it.
+        The JSON of a stored query begins with its id. This dict maps those first bytes to the keys whose values start
+        with them.
         """
         self._watcher: Watcher | None = None
 
@@ -235,11 +237,11 @@ class PreparedQueries:
 
     @property
     def nodes_revision(self) -> int:
-        """The revision of the last change of a node's record."""
+        """The last revision at which the catalog's record of any Consul node (a machine) changed."""
         return self._catalog.revision_of(NODES)
 
     def record_of(self, instance: Instance) -> Instance | None:
-        """Returns the record of an instance's node."""
+        """Returns the catalog's record of the Consul node (the machine) on which an instance runs, if there is one."""
         own = instance.interface == INTERFACE
         return self._catalog.record(instance.node, [instance.service]) if own else None
 
