@@ -1,94 +1,139 @@
-/* Reads and keep-alives, which need proof that the leader was not replaced.
+/* Before a leader answers a read or a session's keep-alive, it needs proof that it was not replaced. In Raft's
+ * ReadIndex, a majority must answer a round of heartbeats for that. Such a round is called a probe here.
  *
- * A client's call changes nothing that other actions depend on. So calls need not overlap, and a call is only followed
- * for as long as its success could violate a property. */
+ * The addition: a follower that forwards a call names its own term in the request. If that is the leader's term, and
+ * the two are a majority, no probe is needed, because a later leader would have needed the vote of one of them.
+ *
+ * Calls change nothing that Raft depends on, so the model only follows those whose success could violate a property. */
 
-/* Sets `allowed` to whether leader l needs no probe for a request in which member m has named the term t.
+#define REPLACED(l)  (term[l] < highest_elected)
+
+/* ---- Without a probe ---- */
+
+/* Leader l needs no probe for a request in which member m has named the term t.
  * Code: Reads.is_confirmed_by, Core.is_quorum */
-inline judge_request(l, m, t) {
-    group = (WITHOUT(newest_voters) -> VOTERS_OF(commit[term[l]]) : voters[l]);
-    allowed = (term[l] == t || WITHOUT(same_term)) &&
-        (commit[term[l]] || WITHOUT(no_op_committed)) &&
-        (HAS(group, m) || WITHOUT(asker_votes)) &&
-        (2 * (1 + (HAS(group, l) || WITHOUT(leader_votes))) > SIZE(group) || WITHOUT(two_are_a_majority));
-    reached_if(allowed && written[term[l]] & changes & ~commit[term[l]], "a request confirms during a change")
-}
+#define CONFIRMS(l, m, t) ( \
+    RULE(same_term, t == term[l]) \
+    && RULE(no_op_committed, NO_OP_COMMITTED(l)) \
+    && RULE(asker_votes, HAS(ELECTORATE(l), m)) \
+    && RULE(two_are_a_majority, VOTES_OF_THE_TWO(l) >= QUORUM(ELECTORATE(l))))
+#define VOTES_OF_THE_TWO(l)  (RULE(leader_votes, HAS(ELECTORATE(l), l)) -> 2 : 1)
+#define ELECTORATE(l)        RULE_ELSE(newest_voters, voters[l], VOTERS_OF(COMMIT_OF(l)))
 
-/* A read begins on member m, which follows the leader of term t and need not have that term on disk. The request is
- * handled at once. It also stays in flight if the leader's log lacks a committed entry. A read that began earlier, or
- * whose request is repeated, must see no more than this one.
+#define MAY_NAME_TERM(m)  RULE(asker_intact, loss[m] == INTACT)
+
+typedef Request {
+    byte asker;
+    byte named_term;  /* This is NO_TERM unless the request is in flight. */
+    short must_see    /* These entries were committed when the read began. */
+}
+Request request;
+
+/* A read begins on m, which follows the leader of term t and need not have that term on disk. The request arrives at
+ * once. If the leader lacks a committed entry, a copy also stays in flight.
  * Code: Reads._send_request, Replica.confirming_term, Dispatcher.receive */
-#define NAMES_TERM(m)  (loss[m] == INTACT || WITHOUT(asker_intact))
-inline read(m, t) {
-    !named_term && LEADS(t) && m != leader[t] && term[m] <= t && NAMES_TERM(m) ->
-    judge_request(leader[t], m, t);
-    check(reads_are_current, !allowed || SUBSET(committed, commit[t]));
-    if :: !SUBSET(committed, written[t]) -> asker = m; named_term = t; must_see = committed :: else fi;
-    reached_if(allowed, "read")
+ACTION(read(m, t),
+    WHEN STILL_LED(t)
+    && m != leader[t]
+    && term[m] <= t
+    && MAY_NAME_TERM(m)
+) {
+    if :: CONFIRMS(leader[t], m, t) -> check(reads_are_current, INCLUDES(commit[t], committed)) :: else fi;
+    if
+    :: !INCLUDES(leader_log[t], committed) ->
+        request.asker = m;
+        request.named_term = t;
+        request.must_see = committed
+    :: else
+    fi
 }
 
 /* Code: Dispatcher.receive, Reads.handle_reply */
-inline answer_late_read(l) {
-    named_term && l == leader[named_term] && role[l] == LEADER ->
-    judge_request(l, asker, named_term);
-    check(reads_are_current, !allowed || SUBSET(must_see, commit[term[l]]));
-    reached("answer_late_read")
-}
-
-/* Leader l has been replaced, but renews a session. Member m may have sent the request at any earlier time. If it named
- * no term, l must not reply without a probe. If it named the term of l, m may also discard the reply. The reply arrives
- * at once, which is the worst case, as the term of m can only rise while it waits.
- * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
-inline keep_alive(l, m) {
-    role[l] == LEADER && term[l] < highest_elected && m != l && NAMES_TERM(m) ->
-    judge_request(l, m, 0);
-    check(renewals_precede_elections, !allowed);
-    judge_request(l, m, term[l]);
-    check(renewals_precede_elections, !allowed || term[m] > term[l] && !WITHOUT(term_unchanged));
-    reached_if(allowed, "keep_alive")
-}
-
-/* Leader l starts a probe. If m is l, the probe serves the calls of clients of any member, and is only followed if l
- * has been replaced. Otherwise it serves the read by which m catches up, and m has told l of its loss before. That
- * read needs no answers if l belongs to every majority.
- * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare,
- * Membership.is_irreplaceable */
-#define IRREPLACEABLE(l)  ((HAS(voters[l], l) && SIZE(voters[l]) <= 2 || WITHOUT(one_of_two_voters)) && \
-                           (NO_CHANGE_UNDER_WAY(l) || WITHOUT(voters_settled)))
-inline start_probe(l, m) {
-    role[l] == LEADER && commit[term[l]] && !probe[m].index &&
-    (m == l -> !named_term && term[l] < highest_elected : loss[m] == INEXACT) ->
-    probe[m].in_term = term[l]; probe[m].index = commit[term[l]]; probe[m].stale = !SUBSET(committed, commit[term[l]]);
-    if :: m != l && !WITHOUT(match_forgotten) -> acked[m] = acked[m] & ~OF_TERM(term[l]) :: else fi;
+ACTION(answer_late_read(l),
+    WHEN request.named_term != NO_TERM
+    && l == leader[request.named_term]
+    && role[l] == LEADER
+) {
     if
-    :: m != l && IRREPLACEABLE(l) ->
-        check(reads_are_current, !probe[m].stale);
-        probe[m].in_term = 0;
-        reached_if(MEMBERS_OF(written[term[l]]) != voters[l], "one of two voters needs no probe despite a learner")
-    :: else -> gather_answers(m)
-    fi;
-    reached("start_probe")
-}
-
-/* The probe for which m waits reaches all voters, which is the worst case, and may do so again later. An answer does
- * not wait for a sync, so the term on the voter's disk stays. The leader counts whenever a voter answers, and includes
- * the answers of members that it has removed since.
- * Code: Dispatcher._accept_leader, CatchingUp.may_count_for, Reads.handle_probe_ack, Reads._finish_probe */
-#define PROBER(m)  leader[probe[m].in_term]
-inline gather_answers(m) {
-    probe[m].in_term ->
-    group = voters[PROBER(m)];
-    for (i : 0 .. MEMBERS - 1) {
-        allowed = term[i] <= probe[m].in_term && (COUNTS_FOR(i, PROBER(m)) || WITHOUT(no_probe_answer));
-        probe[m].answers = probe[m].answers | (allowed && i != PROBER(m) -> ONLY(i) & group : 0)
-    }
-    if
-    :: (probe[m].answers & group || group == ONLY(PROBER(m))) &&
-       2 * (SIZE(probe[m].answers) + HAS(group, PROBER(m))) > SIZE(group) ->
-        check(reads_are_current, !probe[m].stale);
-        check(renewals_precede_elections, m != PROBER(m));
-        probe[m].in_term = 0; probe[m].answers = 0;
-        reached("gather_answers")
-    :: else -> reached("a probe finds no majority")
+    :: CONFIRMS(l, request.asker, request.named_term) ->
+        check(reads_are_current, INCLUDES(COMMIT_OF(l), request.must_see))
+    :: else
     fi
+}
+
+/* Leader l renews a session. Member m sent the request at any earlier time, and named no term or that of l. In the
+ * second case, m checks its term again when the reply arrives. The worst case is that it arrives at once.
+ * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
+ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
+    if
+    :: CONFIRMS(l, m, NO_TERM) || (CONFIRMS(l, m, term[l]) && RULE(term_unchanged, term[m] <= term[l])) ->
+        check(renewals_precede_elections, !REPLACED(l))
+    :: else
+    fi
+}
+
+/* ---- With a probe ---- */
+
+/* Member m waits for probe[m]. If m is the leader, the probe serves the reads and keep-alives of all clients.
+ * Otherwise it serves a read by which m catches up after a loss (see losses.pml). */
+typedef Probe {
+    byte in_term;      /* This is the leader's term while the probe runs, and otherwise NO_TERM. */
+    byte answers;      /* These members have answered. */
+    short index;       /* This is the result of the read: the leader's commit index when the probe began. */
+    bool stale_read;   /* That index lacked a committed entry, so the probe must not succeed. */
+    bool late_renewal  /* The leader renewed sessions after it was replaced, so the probe must not succeed. */
+}
+Probe probe[MEMBERS];
+
+/* Nobody can be elected without the vote of l.
+ * Code: Membership.is_irreplaceable */
+#define IRREPLACEABLE(l) ( \
+    RULE(one_of_two_voters, HAS(voters[l], l) && SIZE(voters[l]) <= 2) \
+    && RULE(voters_settled, NO_CHANGE_UNDER_WAY(l)))
+
+/* A member that catches up has told l of its loss, so l forgets what that member has acknowledged.
+ * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare */
+ACTION(start_probe(l, m),
+    WHEN role[l] == LEADER
+    && NO_OP_COMMITTED(l)
+    && EMPTY(probe[m].index)
+    && (m == l || loss[m] == INEXACT)
+) {
+    probe[m].in_term = term[l];
+    probe[m].index = COMMIT_OF(l);
+    probe[m].stale_read = !INCLUDES(COMMIT_OF(l), committed);
+    probe[m].late_renewal = (m == l && REPLACED(l));
+    if :: m != l -> RULE_DO(match_forgotten, DROP(acked[m], OF_TERM(term[l]))) :: else fi;
+    if
+    :: m != l && IRREPLACEABLE(l) -> probe_succeeds(m)
+    :: else -> gather_answers(m)
+    fi
+}
+
+#define ANSWERS(m, l) ( \
+    m != l \
+    && HAS(voters[l], m) \
+    && term[m] <= term[l] \
+    && RULE(no_probe_answer, COUNTS_FOR(m, l)))
+
+/* The probe reaches all voters, which is the worst case, and may do so again later. Answering changes nothing on disk.
+ * The leader counts when a voter has answered, and includes the answers of members that it has removed since.
+ * Code: Dispatcher._accept_leader, Reads.handle_probe_ack, Reads._finish_probe */
+ACTION(gather_answers(m), WHEN probe[m].in_term != NO_TERM) {
+    prober = leader[probe[m].in_term];
+    ADD(probe[m].answers, THOSE(ANSWERS, prober));
+    own_answer = COMMON(ONLY(prober), voters[prober]);
+    counts_now = !EMPTY(COMMON(probe[m].answers, voters[prober])) || voters[prober] == ONLY(prober);
+    if
+    :: counts_now && SIZE(UNION(probe[m].answers, own_answer)) >= QUORUM(voters[prober]) -> probe_succeeds(m)
+    :: else
+    fi
+}
+
+inline probe_succeeds(m) {
+    check(reads_are_current, !probe[m].stale_read);
+    check(renewals_precede_elections, !probe[m].late_renewal);
+    probe[m].in_term = NO_TERM;
+    probe[m].answers = NONE;
+    probe[m].late_renewal = false
 }

@@ -1,97 +1,138 @@
-/* A member loses the end of its journal, notices that at its next start, and catches up. */
+/* A faulty disk may lose the end of a member's journal, which holds its log, term and vote. The member notices that at
+ * its next start, because a separate file records where the journal ended, with the term and the vote. That record is
+ * not synced. So it is EXACT if only the process has restarted, and INEXACT (perhaps too old) if the machine has.
+ *
+ * The addition: until the member has caught up, it does not campaign, and it votes in only two cases.
+ *   1. The record is EXACT, and the candidate's log reaches the recorded end. It could have had this vote anyway.
+ *   2. The candidate is its partner, which means the only other member. A partner belongs to every majority, so it has
+ *      all committed entries.
+ * With an INEXACT record, the member may have forgotten a term, so no leader but a partner may count its replies. */
 
-/* The log goes back to any prefix of a log that m once had. An exact record restores the term and the vote. An inexact
- * record is taken at its worst: it reveals the loss, but has nothing beyond the remaining log. The commit index is
- * recorded late, so it is lost too.
- * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
-inline lose_tail(m, t, kind) {
-    d_step {
-        MAY_LOSE(m) && (RECORDS & kind) && t <= term[m] ->
-        reached_if(loss[m] != INTACT, "a member has a second loss before it has caught up");
-        restart(m); losses++;
-        loss[m] = (loss[m] == INEXACT && !WITHOUT(merged_exactness) -> INEXACT : kind);
-        if
-        :: loss[m] == INEXACT -> lost_position[m] = 0
-        :: loss[m] == EXACT && (stored[m] > lost_position[m] || WITHOUT(merged_position)) ->
-            lost_position[m] = stored[m]
-        :: else
-        fi;
-        reached_if(written[t] & truncated[m], "a loss brings truncated entries back");
-        stored[m] = written[t] & (stored[m] | truncated[m])
-    }
-    do
-    :: d_step {
-        stored[m] ->
-        entry = NO_OP(TERMS + 1);
-        do :: stored[m] & entry -> break :: else -> entry = entry >> 1 od;
-        stored[m] = stored[m] & ~entry
-       }
-    :: break
-    od;
-    d_step {
-        if :: kind == INEXACT || WITHOUT(term_restored) -> term[m] = LAST_TERM(stored[m]) :: else fi;
-        if :: kind == INEXACT || WITHOUT(vote_restored) -> voted[m] = false :: else fi;
-        for (i : 0 .. MEMBERS - 1) {
-            truncated[i] = (MAY_LOSE(i) -> truncated[i] & ~stored[i] : 0);
-            /* A candidate that still lacks a majority will ask for confirmation, and accept none from a new process.
-             * With an exact record the vote stays, as the new process could repeat a vote that got lost. */
-            votes[i] = votes[i] & ~(kind == INEXACT && !WITHOUT(votes_confirmed) -> ONLY(m) : 0)
-        }
-        printf("lose_tail(%d): log %x, term %d, loss %d\n", m, stored[m], term[m], loss[m]);
-        reached("lose_tail")
-    }
-}
+/* Each member has this in files that survive a loss. */
+byte loss[MEMBERS];           /* This is INTACT, or the kind of record while the member catches up. */
+short recorded_end[MEMBERS];  /* This is the end of the log before the loss, according to an EXACT record. */
+byte met[MEMBERS];            /* The member has heard from these members, or had them as voters in its log. */
+byte removed[MEMBERS];        /* The removal of these members left this one as the only voter. */
 
-/* Sets `paired` to whether m takes c for the only other member. The commit index that m knows may be anywhere in the
- * committed part of its log, so each such prefix is tried.
+byte partner[MEMBERS];        /* This set in memory has the partner, once the member has recognised it. */
+short truncated[MEMBERS];     /* These entries return if the journal loses the part that truncated them. */
+
+/* ---- The rules ---- */
+
+/* Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
+#define MAY_VOTE_AFTER_LOSS(m, c) ( \
+    RULE(record_exact, loss[m] == EXACT) && RULE(record_reached, REACHES(disk_log[c], recorded_end[m])) \
+    -> RULE(own_log_reached, UP_TO_DATE(disk_log[c], disk_log[m])) \
+    : IS_PARTNER(m, c))
+#define REACHES(a, b)  RULE_ELSE(terms_compared, UP_TO_DATE(a, b), LENGTH(a) >= LENGTH(b))
+
+/* The lost entries may have changed the members, so m asks its newest configuration, its committed one, and its files.
+ * The commit index that m knows may be anywhere in the committed part of its log.
  * Code: _partner, partner_of */
-#define JUST_GROUP(log)  (VOTERS_OF(log) == group && (MEMBERS_OF(log) == group || WITHOUT(no_learner)))
-inline judge_partner(m, c) {
-    group = ONLY(m) | ONLY(c);
-    paired = WITHOUT(only_two);
-    if
-    :: (JUST_GROUP(stored[m]) || WITHOUT(two_in_newest_set)) && !HAS(removed[m], c) ->
-        for (j : 0 .. 4 * TERMS) {
-            known = (WITHOUT(two_in_committed_set) -> stored[m] : stored[m] & committed & (ONLY(j) - 1));
-            paired = paired ||
-                JUST_GROUP(known) && (SUBSET(met[m], group | WHO(known, removes)) || WITHOUT(no_third_met))
+#define IS_PARTNER(m, c)  RULE(only_two, \
+    !HAS(removed[m], c) \
+    && RULE(two_in_newest_set, JUST_TWO(disk_log[m], m, c)) \
+    && RULE_ELSE(two_in_committed_set, \
+                 SOME_PREFIX(COMMON(disk_log[m], committed), NO_THIRD_KNOWN, m, c), \
+                 NO_THIRD_KNOWN(disk_log[m], m, c)))
+#define JUST_TWO(log, m, c) ( \
+    VOTERS_OF(log) == PAIR(m, c) \
+    && RULE(no_learner, MEMBERS_OF(log) == PAIR(m, c)))
+#define NO_THIRD_KNOWN(log, m, c) ( \
+    JUST_TWO(log, m, c) \
+    && RULE(no_third_met, INCLUDES(PAIR(m, c), MINUS(met[m], REMOVED_IN(log)))))
+
+/* Member m may acknowledge the entries of leader l, and answer its probes.
+ * Code: CatchingUp.may_count_for */
+#define COUNTS_FOR(m, l)  (loss[m] != INEXACT || HAS(partner[m], l))
+
+/* ---- Losing entries and catching up ---- */
+
+/* Member m restarts with any prefix of what it once had of the log of term t, and finds a record of the given kind. An
+ * INEXACT record is taken at its worst: it reveals the loss, and nothing else. This may be the second loss in a row.
+ * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
+ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
+    d_step {
+        restart(m);
+        if
+        :: kind == EXACT && RULE(merged_exactness, loss[m] != INEXACT) ->
+            loss[m] = EXACT;
+            if
+            :: RULE(merged_position, UP_TO_DATE(disk_log[m], recorded_end[m])) -> recorded_end[m] = disk_log[m]
+            :: else
+            fi
+        :: else ->
+            loss[m] = INEXACT;
+            recorded_end[m] = NONE
+        fi;
+        disk_log[m] = COMMON(leader_log[t], UNION(disk_log[m], truncated[m]))
+    }
+    cut_anywhere(disk_log[m]);
+    d_step {
+        /* Only an EXACT record restores the term and the vote. */
+        if :: RULE(term_restored, kind == INEXACT) -> term[m] = LAST_TERM(disk_log[m]) :: else fi;
+        if :: RULE(vote_restored, kind == INEXACT) -> voted[m] = false :: else fi;
+        /* A candidate has its voters confirm their votes before it leads, so a forgotten vote no longer counts. */
+        EACH_MEMBER(i) {
+            if :: kind == INEXACT -> RULE_DO(votes_confirmed, DROP(votes[i], ONLY(m))) :: else fi
         }
-    :: else
-    fi
+        DROP(truncated[m], disk_log[m])
+    }
 }
 
-/* Sets `allowed` to whether the log of candidate c is good enough for the vote of m.
- * Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
-#define REACHES(a, b)  (WITHOUT(terms_compared) -> LENGTH(a) >= LENGTH(b) : a >= b)
-inline judge_candidate(m, c) {
+/* Member m finds that c is the only other member, and from now on COUNTS_FOR it.
+ * Code: CatchingUp.may_count_for */
+ACTION(recognise_partner(m, c),
+    WHEN loss[m] == INEXACT
+    && m != c
+    && EMPTY(partner[m])
+    && IS_PARTNER(m, c)
+) {
+    partner[m] = ONLY(c)
+}
+
+#define COMPLETED_READ(m) ( \
+    !EMPTY(probe[m].index) \
+    && probe[m].in_term == NO_TERM \
+    && INCLUDES(disk_log[m], probe[m].index))
+
+/* An INEXACT record does not say how far m must catch up, so m learns that by a read (see start_probe).
+ * Code: CatchingUp.tick, CatchingUp._end, Reads.release */
+ACTION(catch_up(m),
+    WHEN loss[m] != INTACT
+    && RULE(caught_up_to_record, UP_TO_DATE(disk_log[m], recorded_end[m]))
+    && RULE(caught_up_by_read, loss[m] == EXACT || COMPLETED_READ(m))
+) {
+    loss[m] = INTACT;
+    recorded_end[m] = NONE;
+    partner[m] = NONE;
+    clear_probe(m);
+    forget_failed_removals(m)
+}
+
+/* ---- What raft.pml records in case of a later loss ---- */
+
+/* Code: CatchingUp.record_voters */
+inline record_log_change(m, previous) {
+    truncated[m] = MINUS(UNION(truncated[m], previous), disk_log[m]);
+    RULE_DO(voters_recorded, record_met(m, VOTERS_OF(disk_log[m])));
     if
-    :: loss[m] == INTACT -> allowed = stored[c] >= stored[m]
-    :: (loss[m] == EXACT || loss[m] == INEXACT && WITHOUT(record_exact)) &&
-       (REACHES(stored[c], lost_position[m]) || WITHOUT(record_reached)) ->
-        allowed = stored[c] >= stored[m] || WITHOUT(own_log_reached);
-        reached_if(allowed && stored[m] < lost_position[m], "a member votes by its exact record")
-    :: else ->
-        judge_partner(m, c);
-        allowed = paired;
-        reached_if(allowed && stored[c] < stored[m], "a member votes for a partner whose log is behind its own");
-        reached_if(allowed && VOTERS == 3, "a member votes for its partner after the third member was removed")
-    fi
+    :: VOTERS_OF(disk_log[m]) == ONLY(m) ->
+        RULE_DO(removal_recorded, ADD(removed[m], MINUS(VOTERS_OF(previous), ONLY(m))))
+    :: else
+    fi;
+    forget_failed_removals(m)
 }
 
-/* Code: CatchingUp.may_count_for */
-inline find_partner(m, c) {
-    loss[m] == INEXACT && m != c && !partner[m] ->
-    judge_partner(m, c);
-    if :: paired -> partner[m] = ONLY(c); reached("find_partner") :: else fi
+/* The code does this at a start, which may come at any time.
+ * Code: Recovery.forget_failed_removals */
+inline forget_failed_removals(m) {
+    if :: loss[m] == INTACT -> DROP(removed[m], VOTERS_OF(disk_log[m])) :: else fi
 }
 
-/* Code: CatchingUp.tick, CatchingUp._end, Reads.release */
-#define HAS_READ(m)  (probe[m].index && !probe[m].in_term && SUBSET(probe[m].index, stored[m]))
-inline catch_up(m) {
-    loss[m] != INTACT && (stored[m] >= lost_position[m] || WITHOUT(caught_up_to_record)) &&
-    (loss[m] == EXACT || HAS_READ(m) || WITHOUT(caught_up_by_read)) ->
-    reached_if(loss[m] == INEXACT && partner[m], "a member catches up by a read from its partner");
-    reached_if(loss[m] == INEXACT && !partner[m], "a member catches up by a read that it does not confirm");
-    loss[m] = INTACT; lost_position[m] = 0; partner[m] = 0; clear_probe(m); record_removals(m, 0);
-    reached("catch_up")
+/* Leader l has certainly heard from each member without which it would have no majority. */
+inline record_needed_voters(l, repliers) {
+    EACH_MEMBER(i) {
+        if :: !MAJORITY(MINUS(repliers, ONLY(i)), voters[l]) -> record_met(l, ONLY(i)) :: else fi
+    }
 }

@@ -1,67 +1,43 @@
-/* A model of Coordinator's Raft for the model checker spin. coordinator/consensus/DESIGN.md has the results, and says
- * what the model leaves out. searches.py defines the bounds, such as MEMBERS and TERMS.
+/* A model of Raft with Coordinator's two additions, for the model checker spin. Read this file, and then:
  *
- * Read the files in the order below. An action has the form `guard -> effect`, and is one indivisible step. spin tries
- * all orders of the actions whose guards hold. `(a -> b : c)` is a conditional expression. "Code:" names the functions
- * that an action stands for. At first, read each WITHOUT(...) as false, and skip each reached(...).
+ *   state.pml       the variables, and a table of the notation
+ *   raft.pml        ordinary Raft
+ *   confirming.pml  addition 1: a follower's request can prove that the leader was not replaced
+ *   losses.pml      addition 2: a member that has lost the end of its log may still vote in two cases
  *
- * There are no queues of messages. Whatever was sent can be derived from the state, and the receiver may act on it at
- * any later time, repeatedly, or never. So messages are late, reordered, repeated and lost. A message that
- * only raises its receiver's term is no step of its own, because each action that needs the higher term enters it. */
+ * You need not read internal/. It encodes sets as bits, bounds the search, saves states and prints counterexamples.
+ * coordinator/consensus/DESIGN.md has the results, and says what the model leaves out.
+ *
+ * spin runs the actions in every possible order, for all members (m, candidate c, leader l) and terms (t). It checks:
+ *
+ *   one_leader_per_term         A term has at most one leader.
+ *   commits_survive             Each leader has all entries that are ever committed in earlier terms.
+ *   reads_are_current           A read sees all entries that were committed before it began.
+ *   renewals_precede_elections  If a session's keep-alive succeeds, no later leader was elected before the renewal.
+ *
+ * There are no queues of messages. A receiver looks at the sender's variables, at any later time, repeatedly, or never.
+ * So messages are late, reordered, repeated and lost. A message that only raises its receiver's term is no step of its
+ * own, because each action that needs the higher term enters it.
+ *
+ * The language is Promela, which has the expressions and macros of C. This is all that you need besides:
+ *
+ *   ACTION(f(m), WHEN a) { x }       Whenever a is true, x may happen, as one indivisible step.
+ *   inline f(m) { x }                This is a procedure.
+ *   if :: a -> x :: else -> y fi     If a, then x, else y. Each `::` begins a branch.
+ *   if :: a -> x :: else fi          If a, then x, else nothing.
+ *   (a -> b : c)                     This is C's `a ? b : c`.
+ *   d_step { x }                     Read it as x. It tells spin that x makes no choice.
+ *   check(property, a)               The property is violated unless a is true.
+ *   RULE(name, a), RULE_DO(name, x)  Read them as a and x. A test removes each named condition to see what fails:
+ *   RULE_ELSE(name, a, b)            RULE becomes true, RULE_DO does nothing, and RULE_ELSE becomes b instead of a.
+ *
+ * "Code:" in a comment names the Python functions that the text below it stands for. */
 
+#include "internal/notation.pml"
 #include "state.pml"
+#include "internal/bounds.pml"
+#include "losses.pml"
 #include "raft.pml"
 #include "confirming.pml"
-#include "losses.pml"
-
-/* The processes have no state. Each offers the actions of one member with one other member, or with one term. The
- * processes of a type have consecutive ids, so they cover all pairs. */
-#define THIS    (_pid % MEMBERS)
-#define OTHER   (_pid / MEMBERS % MEMBERS)
-#define A_TERM  (_pid / MEMBERS % TERMS + 1)
-
-/* The texts are only printed when a counterexample is replayed. */
-#define STEP(action)              d_step { action(THIS); printf(#action); printf("(%d)\n", THIS) }
-#define STEP_WITH(action, value)  d_step { action(THIS, value); printf(#action); printf("(%d, %d)\n", THIS, value) }
-
-active [MEMBERS] proctype alone() {
-    do
-    :: STEP(propose)
-    :: STEP(advance_commit)
-    :: STEP(answer_late_read)
-    :: STEP(gather_answers)
-#if RESTARTS
-    :: STEP(restart)
-#endif
-#if LOSSES
-    :: STEP(catch_up)
-#endif
-    od
-}
-
-active [MEMBERS * MEMBERS] proctype with_member() {
-    do
-    :: STEP_WITH(vote, OTHER)
-    :: STEP_WITH(keep_alive, OTHER)
-    :: STEP_WITH(start_probe, OTHER)
-#if CHANGES
-    :: STEP_WITH(add_or_promote, OTHER)
-    :: STEP_WITH(remove, OTHER)
-#endif
-#if LOSSES
-    :: STEP_WITH(find_partner, OTHER)
-#endif
-    od
-}
-
-active [MEMBERS * TERMS] proctype with_term() {
-    do
-    :: STEP_WITH(campaign, A_TERM)
-    :: STEP_WITH(store, A_TERM)
-    :: STEP_WITH(read, A_TERM)
-#if LOSSES
-    :: atomic { lose_tail(THIS, A_TERM, EXACT) }
-    :: atomic { lose_tail(THIS, A_TERM, INEXACT) }
-#endif
-    od
-}
+#include "internal/tracing.pml"
+#include "internal/processes.pml"

@@ -26,7 +26,7 @@ class Bounds(NamedTuple):
     """The members that may campaign after the first campaign, which is that of member 0."""
     changed: tuple[int, ...] = ALL
     """The members that may be added, promoted or removed."""
-    losers: tuple[int, ...] = ALL
+    damaged: tuple[int, ...] = ALL
     """The members that may lose the end of their journals."""
     settled: bool = False
     """Whether the search begins when all members have the committed no-op of term 1."""
@@ -58,29 +58,29 @@ SEARCHES = {
     "learner": Bounds(3, terms=2, learners=1, changes=2, settled=True, changed=(2, 3)),
     "four voters": Bounds(4, terms=3, changes=1, settled=True, changed=(1,), candidates=(1, 2)),
     "loss": Bounds(3, terms=2, losses=1),
-    "loss in three terms": Bounds(3, terms=3, writes=1, losses=1, settled=True, losers=(1,)),
-    "loss of a leader": Bounds(3, terms=2, writes=2, losses=1, settled=True, losers=(0,)),
-    "two losses": Bounds(3, terms=2, writes=1, losses=2, settled=True, losers=(0, 1)),
+    "loss in three terms": Bounds(3, terms=3, writes=1, losses=1, settled=True, damaged=(1,)),
+    "loss of a leader": Bounds(3, terms=2, writes=2, losses=1, settled=True, damaged=(0,)),
+    "two losses": Bounds(3, terms=2, writes=1, losses=2, settled=True, damaged=(0, 1)),
     "pair": Bounds(2, terms=3, losses=2, restarts=True),
     "growing pair": Bounds(2, terms=2, spares=1, changes=2, losses=1, settled=True),
     "growing pair in three terms": Bounds(
-        2, terms=3, spares=1, changes=2, losses=1, settled=True, losers=(1,)
+        2, terms=3, spares=1, changes=2, losses=1, settled=True, damaged=(1,)
     ),
     "growing to four": Bounds(
         3, terms=2, learners=1, changes=1, losses=1, settled=True, changed=(3,)
     ),
     "shrinking to three": Bounds(
-        4, terms=2, changes=1, losses=1, settled=True, changed=(3,), losers=(1,)
+        4, terms=2, changes=1, losses=1, settled=True, changed=(3,), damaged=(1,)
     ),
     "shrinking to two": Bounds(3, terms=3, changes=1, losses=1, settled=True, changed=(2,)),
     "shrinking to one": Bounds(
         2, terms=3, writes=1, changes=1, losses=1, settled=True, sole_voter=True
     ),
     "from three to one": Bounds(
-        3, terms=2, changes=2, losses=1, settled=True, changed=(1, 2), losers=(0,), sole_voter=True
+        3, terms=2, changes=2, losses=1, settled=True, changed=(1, 2), damaged=(0,), sole_voter=True
     ),
     "five voters": Bounds(
-        5, terms=2, writes=1, losses=1, records=INEXACT, settled=True, losers=(1,), candidates=(2,)
+        5, terms=2, writes=1, losses=1, records=INEXACT, settled=True, damaged=(1,), candidates=(2,)
     ),
 }
 

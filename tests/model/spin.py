@@ -7,12 +7,14 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.model.counterexample import describe
 from tests.model.searches import Bounds
 
 FOLDER = Path(__file__).parent
-SOURCE = "\n".join(path.read_text() for path in sorted(FOLDER.glob("*.pml")))
-CONDITIONS = set(re.findall(r"(?<!#define )WITHOUT\((\w+)\)", SOURCE))
-PROPERTIES = set(re.findall(r"(?<!#define )\bcheck\((\w+),", SOURCE))
+SOURCE = "\n".join(path.read_text() for path in sorted(FOLDER.rglob("*.pml")))
+CODE = re.sub(r"/\*.*?\*/", "", SOURCE, flags=re.DOTALL)
+CONDITIONS = set(re.findall(r"(?<!#define )\bRULE(?:_DO|_ELSE)?\((\w+),", CODE))
+PROPERTIES = set(re.findall(r"(?<!#define )\bcheck\((\w+),", CODE))
 
 
 class IncompleteSearch(Exception):
@@ -25,7 +27,7 @@ class Outcome(NamedTuple):
     reached: set[str]
     """The actions and situations that occurred."""
     counterexample: str
-    """The steps that lead to the violation, without the step that violates the property."""
+    """A description of the search, and of all steps up to and including the violation."""
 
 
 def macros(bounds: Bounds, without: str | None, only: str | None) -> dict[str, int]:
@@ -62,15 +64,18 @@ def search(
     (folder / "search.pml").write_text("\n".join([*lines, f'#include "{FOLDER}/main.pml"', ""]))
     run("spin -a search.pml")
     # All actions use global variables, so partial order reduction would gain nothing. States are stored in full.
-    run(f"gcc -O1 -w -DSAFETY -DNOREDUCE -DNOFAIR -DNOCOMP -DMEMLIM={memory_mib_max} -o pan pan.c")
+    options = f"-DSAFETY -DNOREDUCE -DNOFAIR -DNOCOMP -DMEMLIM={memory_mib_max}"
+    # A search for an expected violation ends early, so optimising would take longer than it saves.
+    run(f"gcc {'-O0' if only else '-O1'} -w {options} -o pan pan.c")
     output = run(f"./pan -E -n -w22 -m{depth_max}")
     states = re.search(r"(\d+) states, stored", output)
-    violation = re.search(rf"assertion violated \W*({'|'.join(PROPERTIES)})", output)
+    violation = re.search(r"assertion violated \W*violated", output)
     cut_short = re.search("Search not completed|depth too small|MEMLIM|out of memory", output)
     if not states or (not violation and (cut_short or "errors: 0" not in output)):
         raise IncompleteSearch(output)
     reached = set(re.findall(r"^reached: (.*)", output, re.MULTILINE))
     if not violation:
         return Outcome(int(states[1]), None, reached, "")
-    steps = re.findall(r"^\w+\(\d.*", run("./pan -r -S"), re.MULTILINE)
-    return Outcome(int(states[1]), violation[1], reached, "\n".join(steps))
+    replay = run("./pan -r -S")
+    violated = re.findall(r"^violates: (\w+)", replay, re.MULTILINE)[0]
+    return Outcome(int(states[1]), violated, reached, describe(replay, violated, bounds, without))

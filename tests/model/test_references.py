@@ -39,8 +39,9 @@ def test_the_named_functions_exist() -> None:
 
 
 def test_each_action_names_its_functions_and_reports_that_it_is_reached() -> None:
-    actions = set(re.findall(r":: (?:STEP\w*\(|\w+ \{ )(\w+)", (FOLDER / "main.pml").read_text()))
-    with_code = set(re.findall(r"\* Code: [^/]+/\n(?:.+\n)*?inline (\w+)", SOURCE))
+    actions = set(re.findall(r":: STEP\w*\((\w+)", SOURCE))
+    assert actions == set(re.findall(r"^ACTION\((\w+)", SOURCE, re.MULTILINE))
+    with_code = set(re.findall(r"\* Code: [^/]+/\nACTION\((\w+)", SOURCE))
     assert actions and not actions - with_code
     assert [action for action in actions if f'"{action}")' not in SOURCE] == []
 

@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.model.searches import REMOVALS, SEARCHES
+from tests.model.searches import REMOVALS, SEARCHES, Bounds
 from tests.model.spin import SOURCE, IncompleteSearch, search
 from tests.model.test_references import design_table
 
@@ -42,9 +42,23 @@ def test_each_action_and_situation_is_reached(outcome_of) -> None:
 def test_removing_a_condition_has_the_documented_effect(condition: str, tmp_path) -> None:
     name, expected = REMOVALS[condition]
     outcome = search(tmp_path, SEARCHES[name], condition, expected)
-    print(outcome.counterexample)
+    print(f"\n{outcome.counterexample}")
     assert outcome.violated == expected
     assert bool(outcome.counterexample) == bool(expected)
+
+
+def test_a_counterexample_names_its_search_and_ends_with_the_failing_step(tmp_path) -> None:
+    outcome = search(tmp_path, Bounds(2, terms=2), "no_op_committed")
+    text = " ".join(outcome.counterexample.split())
+    assert text.startswith(
+        "Counterexample to reads_are_current Removed condition: no_op_committed Bounds: voters: 2; terms: 2 "
+    )
+    assert " 1. m0 campaigns for term 1. " in text
+    assert re.search(
+        r"voters \{m0, m1\}, answers without a probe\. The read gets \[\], and must see \[1a\]\. "
+        r"Step \d+ violates reads_are_current\.$",
+        text,
+    )
 
 
 @pytest.mark.parametrize(
