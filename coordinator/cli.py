@@ -30,7 +30,10 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 EXIT_FAILED = 1
 EXIT_USAGE = 2
 SWITCH_INTERVAL_S = 0.0005
-"""How long a thread that encodes a snapshot may block the event loop: a tenth of Python's default."""
+"""The interpreter's thread switch interval, a tenth of Python's default.
+
+It limits how long the event loop waits for the GIL while another thread encodes a snapshot.
+"""
 
 UNUSED_EXTRAS = ("colorama", "cryptography", "greenlet", "rich")
 """Optional packages that PySyncObj and structlog would import for features that a node does not use.

@@ -23,7 +23,10 @@ from coordinator_common.sizes import over_limit
 from coordinator_common.statuses import Status as Status
 
 ENDED_BY_SERVER = "ended by the server"
-"""The message with which a task is cancelled if the server ends its call although the client may be alive."""
+"""The argument of `Task.cancel` when the server itself ends an RPC.
+
+It lets the RPC's handler tell this case from a lost connection to the client.
+"""
 INTERNAL_MESSAGE = "internal error; the member's log has more"
 """The message that a client gets for an unexpected exception."""
 
@@ -67,7 +70,7 @@ class DamageError(FatalError):
 
 
 class NewerFormat(DamageError):
-    """A file is intact, but this program can't read it."""
+    """A file is intact, but a later release wrote it in a format that this release can't read."""
 
     def __init__(self, name: str, found: int, known: int) -> None:
         super().__init__(
@@ -113,8 +116,8 @@ class FolderReplaced(FatalError):
 class RequestError(CoordinatorError):
     """One request failed.
 
-    `status` is the gRPC status, `reason` is a stable upper-case code for programs, `details` has strings that belong to
-    the reason, and the message is for people.
+    `status` is the gRPC status, `reason` is a stable upper-case code for programs, `details` has further facts about
+    the error, such as the name of an invalid field, and the message is for people.
     """
 
     refused: Callable[[str], None] | None = None
@@ -131,7 +134,10 @@ class RequestError(CoordinatorError):
 
 
 def permission_denied(why: str) -> RequestError:
-    """Returns the error for a missing permission. `why` may only name keys that the request has named."""
+    """Returns the error for a missing permission.
+
+    The client sees `why`, so it must not reveal any key that the request did not contain.
+    """
     return RequestError(
         Status.PERMISSION_DENIED,
         "PERMISSION_DENIED",
@@ -153,7 +159,7 @@ def partly_applied(error: RequestError) -> OutcomeUnknown:
 
 
 def unknown_command() -> RequestError:
-    """Returns the error for a command whose type a validation or permission check does not handle."""
+    """Returns the internal error for a state machine command that has no validation rule or no permission rule."""
     return RequestError(
         Status.INTERNAL,
         "INTERNAL",

@@ -1,4 +1,7 @@
-"""Lists how the agent treats each setting and flag of Consul up to 1.22. The manual's reference is made from it."""
+"""Lists how the agent treats each setting and flag of Consul up to 1.22.
+
+The manual's reference for the agent is generated from these lists.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,15 @@ class Group(NamedTuple):
 
     treatment: str
     names: str
-    """The names, separated by spaces. A block's name covers all its settings that are not listed separately."""
+    """The names, separated by spaces.
+
+    The name of a configuration block, such as `tls`, stands for all settings in the block that are not listed
+    separately.
+    """
     remark: str
     """The explanation in the manual. For refused settings, it is also the error message."""
     accepted: tuple[object, ...] = (False, "", [], -1, "default")
-    """The values that a refused setting may still have, because they match what the agent does anyway."""
+    """The values that the agent accepts even for an unsupported setting, because they match what it does anyway."""
 
 
 def _tls(names: str) -> str:

@@ -36,7 +36,7 @@ RETRY_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 SERVED_S = 2.5
-"""The time after which a waiting blocking query counts as accepted by its node.
+"""The time after which a pending blocking query is assumed to have reached a working node.
 
 An error reply after this time is treated as a new outage, so the query gets a full retry period again.
 """
@@ -101,7 +101,7 @@ class _Failed(Exception):
 
 
 class _Attempts:
-    """The timing of one request's attempts: the wait time that is left, the pauses, and when to give up."""
+    """Decides how long each attempt of a request may wait, how long to pause in between, and when to give up."""
 
     def __init__(self, node_count: int, wait_s: float, attempt_s: float, retry_s: float) -> None:
         self._clock = asyncio.get_running_loop().time
@@ -130,7 +130,10 @@ class _Attempts:
         return self._failures >= self._node_count
 
     async def pause_or_give_up(self, failed: _Failed) -> None:
-        """Pauses after each round of all nodes. Raises Unavailable once all were tried and the retry period is over."""
+        """Pauses before the next attempt if every node has just failed in turn.
+
+        Raises Unavailable once all nodes were tried and the retry period is over.
+        """
         if self.tried_all_nodes and self._clock() >= self._retries_until:
             raise Unavailable(str(failed)) from None
         rounds, rest = divmod(self._failures, self._node_count)
@@ -154,11 +157,14 @@ class Nodes:
         self._tls_1_3_only = tls_1_3_only
         self._current = 0
         self._left_answered = False
-        """The value of `_Failed.answered` for the failure that caused the last failover."""
+        """Whether the last failover was caused by a node's error reply, as opposed to an unreachable node."""
         self._reachable: set[str] = set()
         """The URLs of the nodes whose last failure was an error reply, for example because they have no leader."""
         self._movable: set[asyncio.Timeout] = set()
-        """The timeouts of the repeatable requests in flight. A failover triggers them, so that the requests retry."""
+        """The timeouts of the running requests that are safe to retry.
+
+        A failover expires them at once, to force a retry.
+        """
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -241,7 +247,8 @@ class Nodes:
         """Like `ask`, for a read that must not wait for a cluster that is down. It tries each node at most once.
 
         While the cluster is down, the agent only asks the nodes that still reply to its heartbeats. Even without a
-        quorum, such a node can answer from its local data. Its cluster id was already verified for the heartbeat.
+        quorum, such a node can answer from its local data. The heartbeat has already verified that the node belongs to
+        the right cluster.
         """
         if not self.down:
             return await self.ask(
@@ -309,7 +316,8 @@ class Nodes:
         finally:
             self._movable.discard(deadline)
         if reply.status == 500 and reply.body.startswith(_SICK):
-            # A streamed body can't be sent again, so its request counts as sent even if the node has not applied it.
+            # A streamed body can't be sent again. Set `sent` for it, which prevents a retry, even if the node has not
+            # applied the request.
             sent = NOT_APPLIED not in reply.headers or not isinstance(body, bytes)
             raise _Failed(reply.body.decode(errors="replace"), sent=sent, answered=True)
         if token == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():

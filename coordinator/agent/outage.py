@@ -31,7 +31,10 @@ _DIRECTIVE = re.compile(r"(max-age|stale-if-error|must-revalidate)(?:=([0-9]{1,1
 
 
 def _policy(host: AgentHost) -> str:
-    """Returns the down policy, or an empty string if authentication is off or is assumed to be off."""
+    """Returns the setting `down_policy`, which says how to treat tokens while the cluster is unreachable.
+
+    Returns an empty string if authentication is off or is assumed to be off.
+    """
     known, options = host.sync.authentication, host.options
     return options.down_policy if known or (known is None and options.expects_tokens) else ""
 
@@ -42,7 +45,10 @@ def trust_s(host: AgentHost) -> float:
 
 
 def ages_s_max(host: AgentHost, request: web.Request) -> tuple[float, float]:
-    """Returns two age limits for a read: for a node's answer, and for a cached answer. Raises ConsulError."""
+    """Returns how stale the answer to a read may be, in seconds. Raises ConsulError.
+
+    The first limit applies to an answer from a node, and the second to an answer from the agent's cache.
+    """
     query, options = request.query, host.options
     lag_s = kept_s = lag_s_max_of(query)
     if "cached" in query and options.http_config.use_cache:
@@ -140,8 +146,9 @@ class KnownTokens:
             return
         token = host.token_of_caller(given)
         known, ended = self._known.get(token), self._has_ended(token)
-        # Skip the periodic validation of the token unless the settings demand it or the token is no longer valid.
-        # `Rights` already asks the cluster again when its cache expires, after the default token TTL.
+        # Skip the periodic validation of the token unless a down policy applies, the token TTL is shorter than the
+        # default, or the token is no longer valid. This is safe because the class `Rights` fetches the token's
+        # permissions again after the default TTL.
         if not (policy or ended or ttl_s < TOKEN_TTL_S):
             await self.follow(token)
             return

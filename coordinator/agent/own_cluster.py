@@ -14,7 +14,7 @@ log = structlog.get_logger()
 
 
 class OwnCluster:
-    """Chooses the cluster that most nodes serve when the agent starts.
+    """Chooses the cluster to which most of the configured nodes belong when the agent starts.
 
     The choice only changes when no node serves that cluster any more, for example after a restore.
     """

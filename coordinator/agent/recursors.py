@@ -1,4 +1,4 @@
-"""Resolves the host names of instances through the agent's recursors (upstream DNS servers)."""
+"""Resolves the host names of service instances through the agent's recursors (upstream DNS servers)."""
 
 from __future__ import annotations
 

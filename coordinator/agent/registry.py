@@ -94,7 +94,7 @@ class Registry(msgspec.Struct):
     services: dict[str, LocalService] = field(default_factory=dict)
     checks: dict[str, LocalCheck] = field(default_factory=dict)
     maintenance: dict[str, str] = field(default_factory=dict)
-    """The reason for each maintenance in progress, by the id of the service."""
+    """Maps the id of each service in maintenance mode to the reason that was given for the maintenance."""
 
     def copy(self) -> Registry:
         return Registry(dict(self.services), dict(self.checks), dict(self.maintenance))
@@ -168,7 +168,10 @@ class Registry(msgspec.Struct):
         )
 
     def add_remembered_services(self, remembered: Registry) -> None:
-        """Adds the services from the API. As in Consul, a service from a file takes precedence if the ids match."""
+        """Adds the services in `remembered`, which were registered through the HTTP API.
+
+        As in Consul, a service from a configuration file takes precedence if the ids match.
+        """
         self.services = remembered.services | self.services
 
     def add_remembered_checks(self, remembered: Registry) -> None:

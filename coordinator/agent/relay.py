@@ -27,7 +27,7 @@ SNAPSHOT_S = 120.0
 RESTORE_S = 600.0
 
 _REPEATABLE = ("session/renew/", "session/destroy/")
-"""Writes that have the same effect if they are applied twice, whatever happens in between."""
+"""The paths of the writes that are safe to retry, even if other writes happen between the attempts."""
 _ABOUT_HOST = ("session/create", "event/list")
 _PUBLIC = ("status/leader", "status/peers", "catalog/datacenters")
 """The endpoints that need no token in Consul."""
@@ -154,8 +154,9 @@ class Relay:
     ) -> web.Response:
         """Answers a read that accepts stale data.
 
-        During an outage, the read gets the cached answer. If `index` is the index of that answer, the caller has
-        already seen it. The read then blocks until the outage ends or `wait_s` has passed.
+        During an outage, the read gets the cached answer. If the query parameter `index` equals that answer's
+        `X-Consul-Index`, the caller has already seen the answer. The read then blocks until the outage ends or `wait_s`
+        has passed.
         """
         clock = asyncio.get_running_loop().time
         ends_at = clock() + wait_s
@@ -196,7 +197,8 @@ class Relay:
             size = len(reply.body) + sum(map(len, question))
             self._remembered.put(question, reply._replace(headers=_passed(reply.headers)), size)
         else:
-            # A reply without an index is an error, for example for a revoked token. Stop serving the cached answer.
+            # A reply without the header `X-Consul-Index` is an error, for example for a revoked token. Stop serving the
+            # cached answer.
             self._remembered.drop(question)
 
 

@@ -61,8 +61,8 @@ class Rights:
     def _kept(self, token: str, names: Iterable[str]) -> dict[str, tuple[int, float]]:
         """Returns the token's cached access levels that can still be trusted.
 
-        A level that grants access is omitted if the token's rights have changed since it was cached. A refusal is
-        always returned.
+        A level that grants access is omitted if the token's rights have changed since it was cached. A cached level of
+        NONE (no access) is never omitted.
         """
         void_s = asyncio.get_running_loop().time() - self._tokens.age_s_max(token)
         found = {n: self._answers[token, n] for n in names if (token, n) in self._answers}
@@ -87,7 +87,10 @@ class Rights:
         return HOST if id == HOST else None if service is None else service.definition.name
 
     async def _by_id(self, token: str, ids: Iterable[str]) -> dict[str, int | None]:
-        """Returns the access level for each id of a registered service or the host. An unknown level is None."""
+        """Returns the token's access level for each of `ids`, with None for an unknown level.
+
+        An id is omitted unless it belongs to a registered service or to the host.
+        """
         names = {id: name for id in ids if (name := self._name_of(id)) is not None}
         access = await self._access(token, names.values())
         return {id: access.get(name, self._presumed(token, id)) for id, name in names.items()}
@@ -113,12 +116,14 @@ class Rights:
             _require(level, access)
 
     async def require_viewer(self, token: str) -> None:
-        """Raises unless the caller may see the agent's description. Every user has that right."""
+        """Raises unless the caller may read the agent's information about itself. Every user has that right."""
         if not self._host.is_recovery_token(token):
             await self.require(token, HOST, access=READ)
 
     async def require_agent(self, token: str, right: str = CONTROL, *, fresh: bool = False) -> None:
-        """Raises unless the caller has the right CONTROL or LOG. The recovery token passes even in an outage.
+        """Raises unless the caller has `right`: CONTROL to manage the agent, or LOG to read its log.
+
+        The agent's recovery token, a locally configured token for emergencies, is accepted even in an outage.
 
         `fresh` bypasses the cache. Use it for requests that replace the agent's tokens, where a recently revoked caller
         could otherwise gain lasting access.

@@ -47,7 +47,7 @@ STOP_S = 0.5
 """How long the agent waits for running requests when it stops."""
 BACKLOG = 1024
 WATCH_S = 1.0
-"""How often `auto_reload_config` looks at the files."""
+"""How often the agent checks its configuration files for changes, if `auto_reload_config` is set."""
 
 log = structlog.get_logger()
 
@@ -115,7 +115,10 @@ async def serve(
 async def running(
     host: AgentHost, places: Places, monitors: Monitors, stop: Callable[[], None]
 ) -> AsyncIterator[asyncio.TaskGroup]:
-    """Serves the API and DNS. If one of the agent's tasks fails, the block is cancelled. Raises ConfigError."""
+    """Serves the API and DNS while the `async with` block runs. Raises ConfigError.
+
+    If one of the agent's tasks fails, the block is cancelled.
+    """
     loop = asyncio.get_running_loop()
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(host.nodes.close)
@@ -232,7 +235,7 @@ async def _greet(request: web.Request) -> web.Response:
 
 
 async def _readiness(host: AgentHost, request: web.Request) -> web.Response:
-    """Says whether the host is alive in the catalog.
+    """Serves the readiness probe, which succeeds if the cluster's service catalog lists this host as alive.
 
     Anyone can call this endpoint without a token, so the reply does not reveal the reason for a failure.
     """

@@ -35,7 +35,7 @@ class _NotJoined(Unavailable):
 
 
 class Identity(NamedTuple):
-    """The host as the cluster knows it."""
+    """The name, id and other properties with which the agent registers its host in the cluster."""
 
     name: str
     id: str
@@ -67,12 +67,18 @@ class Wanted(Protocol):
         ...
 
     async def note_authentication(self, *, off: bool) -> None:
-        """Saves whether the cluster's authentication is off, so that the agent knows this after a restart."""
+        """Records on disk whether the cluster has authentication disabled.
+
+        The agent reads this record after a restart.
+        """
         ...
 
 
 class Sync:
-    """Sends heartbeats, and writes the entries that differ from the catalog. All its requests are safe to retry."""
+    """Sends heartbeats, and updates the catalog where it differs from the desired state of the host and its services.
+
+    All requests of this class are safe to retry.
+    """
 
     def __init__(self, nodes: Nodes, identity: Identity, wanted: Wanted) -> None:
         self._nodes = nodes
@@ -83,10 +89,10 @@ class Sync:
         self._marks: dict[str, int] = {}
         """The last known mark (checksum) of each entry in the catalog, by id; see `Pulse.marks`."""
         self._written: dict[str, tuple[Entry, int]] = {}
-        """The entry last written for each id, and the mark that the write returned."""
+        """The entry last written for each id, and the checksum that the cluster returned for that write."""
         self._refused: dict[str, tuple[Entry | None, float]] = {}
         self.denied: dict[str, str] = {}
-        """The token of each service whose write the cluster has refused for lack of rights, by the service's id."""
+        """Maps a service's id to its token, if the cluster has denied that token permission to write the service."""
         self._due = asyncio.Event()
         self._trouble = ""
         self._left = False
@@ -139,7 +145,10 @@ class Sync:
         name: str = "",
         former: str = "",
     ) -> bytes:
-        """Sends a request of `host_protocol` about this host, or about the host `name`. Raises ConsulError."""
+        """Calls one of the cluster's endpoints for agents (see `host_protocol`). Raises ConsulError.
+
+        The request is about this host, unless `name` gives another host name.
+        """
         identity = self._identity
         query = urlencode(
             {"agent": identity.id, "dc": identity.datacenter, "id": id, "former": former}

@@ -26,7 +26,10 @@ RETRY_S = 5.0
 INDEX = "X-Consul-Index"
 
 Follow = Callable[[str, Callable[[], str], float], AsyncIterator[Reply]]
-"""The type of `follow` with its argument `nodes` already bound. An empty token stands for the default token."""
+"""The type of `follow` with its argument `nodes` already bound.
+
+If the callable `token` returns an empty string, the agent's default token is used.
+"""
 
 log = structlog.get_logger()
 
@@ -40,7 +43,7 @@ class HttpHandler(Document, forbid_unknown_fields=True):
 
 
 class Watch(Document, forbid_unknown_fields=True):
-    """An item of `watches`."""
+    """The definition of one watch, from the list `watches` in the agent's configuration."""
 
     type: Literal["key", "keyprefix", "services", "nodes", "service", "checks", "event"]
     key: str = ""

@@ -12,7 +12,7 @@ from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2
 
 PAGE_ENTRIES = 500
-"""A call stops searching further parts of the log once it has found this many entries."""
+"""A call searches the log in parts, and starts no further part once it has found this many entries."""
 PARTS_MAX = 16
 """The maximum number of parts of the log that one call searches."""
 

@@ -21,7 +21,10 @@ _FIELD = {f.name: f.number for f in channel_pb2.ChannelMessages.DESCRIPTOR.field
 
 
 def encoded(delivery: Delivery) -> bytes:
-    """Returns messages as an item of `SubscribeResponse.messages`, encoded once for all subscribers."""
+    """Encodes a batch of published messages as one item of `SubscribeResponse.messages`.
+
+    The result is cached, so that other subscribers can reuse it.
+    """
     run, pattern = delivery
     variant = ("native", pattern)
     found = run.rendered.get(variant)
@@ -84,7 +87,7 @@ class ChannelService:
     async def list(
         self, call: Call, request: channel_pb2.ChannelListRequest
     ) -> channel_pb2.ChannelListResponse:
-        """Returns the channels of all members."""
+        """Lists the channels that have subscribers on any member of the cluster."""
         pattern = request.pattern if request.HasField("pattern") else None
         found = await list_channels(self._node, pattern)
         return channel_pb2.ChannelListResponse(
@@ -122,9 +125,10 @@ class _Subscription:
         self._unconfirmed = 0
         """The number of requests that have been carried out, but not yet confirmed to the client."""
         self._earlier_bytes: int | None = None
-        """While a request is carried out, the size of the unsent messages that were queued before it. Otherwise None.
+        """The size of the unsent messages that were queued before the current request, or None between requests.
 
-        Only these messages may be sent now. Later messages must follow the request's confirmation.
+        While a request changes the subscriptions, only these messages may be sent. Later messages must wait until the
+        request has been confirmed to the client.
         """
         self.subscriber: Subscriber = node.open_subscriber(
             self._news.set, cost=STREAM_COST, peer=stream.peer

@@ -39,7 +39,7 @@ _ALARMS = {
 
 
 class ClusterService:
-    """The methods for operators."""
+    """Implements the gRPC methods with which operators inspect and manage the cluster."""
 
     def __init__(self, node: Node, catalog: Services) -> None:
         self._node = node
@@ -141,7 +141,7 @@ class ClusterService:
         )
 
     async def save_snapshot(self, stream: SaveStream) -> None:
-        """Sends a description of a snapshot and then its file, with one chunk in memory at a time."""
+        """Streams a snapshot's metadata and then the snapshot file, with one chunk in memory at a time."""
         node, pb = self._node, cluster_pb2
         if await stream.receive() is None:
             return

@@ -71,7 +71,7 @@ class Converter:
         return Selector(key)
 
     def range(self, request: kv_pb2.RangeRequest) -> Range:
-        """Returns the query of a range request. The caller handles `local` and `min_revision`."""
+        """Converts a range request to a `Range` query. The caller handles `local` and `min_revision`."""
         revision, limit = request.revision, request.limit
         if revision < 0 or limit < 0 or request.min_revision < 0:
             field = "revision" if revision < 0 else "limit" if limit < 0 else "min_revision"
@@ -194,9 +194,9 @@ def _refuse_request_id(field: str, present: bool) -> None:
 def _has_single_keys(request: kv_pb2.TxnRequest) -> bool:
     """Returns whether a transaction only compares, puts and deletes single keys.
 
-    The work for such a transaction is bounded by its size. The result is also False if a branch puts a key twice. Every
-    value written to a document is validated against every value written to its schema, so repeated puts would multiply
-    the work.
+    The work for such a transaction is bounded by its size. The result is also False if a branch puts a key twice. The
+    reason is schema validation: each value put into a configuration document is checked against each value put into
+    that document's schema, so repeated puts would multiply the work.
     """
     for branch in (request.success, request.failure):
         keys = [op.put.key for op in branch if op.HasField("put")]

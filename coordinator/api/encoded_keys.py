@@ -1,4 +1,4 @@
-"""A cache of encoded keys, so that range replies encode a key only once."""
+"""Caches the protobuf encoding of key-value pairs, so that repeated range reads don't encode them again."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ REFERENCE_BYTES = 8
 RUN_KEYS = 64
 """The usual number of keys in a run, which is a group of neighbouring keys encoded together in the column format.
 
-If one key of a run changes, the whole run is encoded again.
+The column format has one list per field (keys, values and so on) instead of one message per key. If one key of a run
+changes, the whole run is encoded again.
 """
 RUN_KEYS_MIN = 16
 RUN_KEYS_MAX = 128
@@ -32,7 +33,7 @@ ItemT = TypeVar("ItemT")
 
 
 class EncodedKeyCache:
-    """Encoded versions of recently read keys, up to a total size.
+    """A size-limited cache of the protobuf encodings of recently read key-value pairs.
 
     An entry holds one key, or a run of neighbouring keys in the column format. Entries are looked up by Python's `id()`
     of the first `KeyValue` object, which is safe because these objects are immutable. The entry holds a reference to
@@ -45,7 +46,10 @@ class EncodedKeyCache:
     def __init__(self, size_bytes_max: int) -> None:
         self._half_bytes_max = size_bytes_max // 2
         self._new: dict[int, tuple[Any, bytes]] = {}
-        """The recently used entries. A single key is stored under its `id`, and a run under its first key's `-id`."""
+        """The recently used entries.
+
+        The dict key is `id(kv)` for a single `KeyValue` object, and `-id(kv)` for a run that starts with `kv`.
+        """
         self._old: dict[int, tuple[Any, bytes]] = {}
         self._new_bytes = 0
 

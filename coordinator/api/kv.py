@@ -55,17 +55,17 @@ PAGE_KEYS_IN_COLUMNS = 2_000
 CACHED_KEYS_MIN = 2
 """Replies with fewer keys bypass the cache of encoded keys.
 
-Encoding a single key is as fast as looking it up, and caching it would evict the keys of ranges.
+Encoding a single key is as fast as looking it up, and caching it would evict entries that speed up reads of many keys.
 """
 
 COLUMNS_KEYS_MIN = 32
-"""Replies with fewer keys don't use the column format, which is encoded for whole runs of neighbouring keys."""
+"""The minimum number of keys for a reply in the column format, which has one list per field (`KeyColumns`)."""
 
 QueryT = TypeVar("QueryT", Range, Txn)
 
 
 class _Read(msgspec.Struct, Generic[QueryT], gc=False):
-    """A read that waits for the state to be fresh enough."""
+    """A read request that waits until this member's data is recent enough to answer it."""
 
     query: QueryT
     request: Any
@@ -188,7 +188,7 @@ class KVService:
     def _begin_txn(
         self, call: Call, request: kv_pb2.TxnRequest | TooDeeplyNested
     ) -> Awaitable[Outcome | _Read[Txn]]:
-        """Runs a transaction. A read-only transaction without a request id does not go through the log."""
+        """Runs a transaction. A read-only transaction without a request id does not go through the Raft log."""
         if isinstance(request, TooDeeplyNested):
             raise self._convert.too_deep()
         self._convert.check_size(request)
@@ -216,7 +216,7 @@ class KVService:
         return render.txn_response(result, render.header(node, local=finished.request.local))
 
     async def compact(self, call: Call, request: kv_pb2.CompactRequest) -> kv_pb2.CompactResponse:
-        """Compacts history."""
+        """Discards the old versions of keys, up to the requested revision."""
         if request.revision <= 0:
             raise invalid("revision", "must be positive")
         request_id = self._convert.request_id(request, request.request)
@@ -225,7 +225,10 @@ class KVService:
         return kv_pb2.CompactResponse(header=render.header(self._node, outcome.revision))
 
     async def history(self, call: Call, request: kv_pb2.HistoryRequest) -> kv_pb2.HistoryResponse:
-        """Returns the versions of one key, or of the documents or flags below a prefix, newest first."""
+        """Returns the versions of one key, newest first.
+
+        With `prefix`, returns the versions of the configuration documents or feature flags below that prefix.
+        """
         node = self._node
         if request.limit < 0 or request.before_revision < 0:
             raise invalid("limit", "and before_revision must not be negative")
@@ -265,7 +268,7 @@ async def _encode_large(
     encode: Callable[[tuple[KeyValue, ...]], list[bytes]],
     page: int,
 ) -> Message:
-    """Returns the message of a large range. Yields to other tasks between pages."""
+    """Builds the reply to a read of many keys. Lets other tasks run after every `page` keys."""
     parts, slicer = list[bytes](), TimeSlicer(user)
     for start in range(0, len(result.kvs), page):
         await slicer.step()

@@ -36,7 +36,7 @@ class MembershipMethods:
         self._node = node
 
     def methods(self) -> tuple[Unary, ...]:
-        """Returns the methods for the service."""
+        """Returns the gRPC methods that this class adds to `coordinator.v1.Cluster`."""
         return (
             Unary("MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse, self.add),
             Unary("MemberPromote", pb.MemberPromoteRequest, pb.MemberPromoteResponse, self.promote),
@@ -63,7 +63,7 @@ class MembershipMethods:
         )
 
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
-        """Adds a learner under a new id."""
+        """Adds a learner (a non-voting member) with a new random member id."""
         _check_name(request.name)
         _check_address(request.peer_address)
         # The id is always new, so that a removed member can't return under its old id.
@@ -120,7 +120,7 @@ class MembershipMethods:
         return pb.FinalizeUpgradeResponse(header=self._header(), format=self._node.state.version)
 
     async def join(self, call: Call, request: pb.JoinRequest) -> pb.JoinResponse:
-        """Returns to a new member its id, the cluster's key and the members."""
+        """Gives a joining member what it needs to start: its id, the cluster's secret key and the member list."""
         _check_name(request.name)
         # Catch up first, because the member may have been added just now, through another member.
         await self._node.read(local=False, min_revision=0, deadline=self._deadline(call))
@@ -140,8 +140,9 @@ class MembershipMethods:
                 "`coordctl member replace`",
             )
         if found.client_address:
-            # A stored client address shows that the member has run before, and may have acknowledged log entries. It
-            # has lost those entries, so it must not return under the same id.
+            # A stored client address shows that the member has run before, and may have acknowledged log entries. A
+            # member only asks to join if it has no data. It has therefore lost those entries, and it must not return
+            # under the same id.
             raise RequestError(
                 Status.FAILED_PRECONDITION,
                 "MEMBER_RAN",

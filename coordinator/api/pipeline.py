@@ -34,7 +34,10 @@ from coordinator.work.scheduler import READ_WAIT_S_MAX, Kind, current_scheduler,
 from coordinator_client.pb import pipeline_pb2
 
 QUIET_S = 0.1
-"""A stream that must end is closed after this long without a new call, or after `END_S` at the latest."""
+"""When the server wants to close a stream, it first waits until no call has arrived for this many seconds.
+
+It waits for at most `END_S` in total.
+"""
 END_S = 10.0
 
 MESSAGE_SIZE_BYTES = 64 * 1024
@@ -164,7 +167,7 @@ class _Pipeline:
         self._wake_writer = asyncio.Event()
         """Set when there is a reply to send, or the stream ends."""
         self._wake_reader = asyncio.Event()
-        """Set when a call has ended, or replies were sent."""
+        """An event that wakes `_read` when a call has ended or replies were sent, so that it can accept more calls."""
         self._ended = False
         self._stopping: RequestError | None = None
         """The reason why the stream must end soon; None while it may go on."""
@@ -204,7 +207,8 @@ class _Pipeline:
                         await scheduler.turn(user, Kind.REQUESTS)
                     self._begin(call)
                 if len(message.calls) > 1:
-                    # Yield, so that the other members can work on these calls while this member reads the next message.
+                    # Yield, so that the other members can replicate the writes among these calls while this member
+                    # reads the next message.
                     await scheduler.turn(user, Kind.REQUESTS)
         finally:
             self._ended = True
@@ -253,13 +257,13 @@ class _Pipeline:
         waits.add_done_callback(partial(self._done, call.id, kind, size))
 
     def _done(self, number: int, kind: str, size: int, ended: asyncio.Future[Any]) -> None:
-        """Called when the work of a call is done."""
+        """Queues a finished call, so that `_write` builds and sends its reply."""
         if not self._ready:
             self._wake_writer.set()
         self._ready.append((number, kind, size, ended, self._scheduler.worked_s))
 
     async def _finish(self) -> None:
-        """Builds the replies to finished calls, until they fill a message or the scheduler's time is used up."""
+        """Builds the replies to finished calls, until they fill a message or this task's time slice is used up."""
         scheduler = self._scheduler
         if self._ready and self._is_out_of_time():
             reads = self._ready[0][1] == "range"
@@ -286,7 +290,7 @@ class _Pipeline:
         self._wake_reader.set()
 
     def _is_out_of_time(self) -> bool:
-        """Returns whether the next reply has to wait for a turn of the scheduler.
+        """Returns whether the next reply has to wait until the scheduler grants a new time slice.
 
         The reply to a put never waits: it is quick to build, and the put already went through the scheduler when it
         began.

@@ -31,7 +31,10 @@ _NONCE_TAG = 6 << 3 | 1
 
 
 def learners(node: Node) -> common_pb2.Learners:
-    """Returns the client addresses of the learners (non-voting members). Clients should move their streams there."""
+    """Returns the client addresses of the learners (non-voting members).
+
+    Clients should reopen their streams on these members.
+    """
     return common_pb2.Learners(addresses=node.learner_client_addresses)
 
 
@@ -78,7 +81,10 @@ def encoded_put_response(result: PutResult, header: bytes) -> EncodedMessage:
 
 
 def encoded_txn_response(result: TxnResult, header: bytes) -> PartlyEncoded:
-    """Returns the reply to a transaction, with its encoded header. Replies to puts are encoded by hand, too."""
+    """Returns the reply to a transaction, starting with the already encoded `header`.
+
+    For speed, the results of its puts are encoded without the protobuf library where possible.
+    """
     parts = [header]
     for response in result.responses:
         if isinstance(response, PutResult) and response.prev is None:
@@ -93,7 +99,7 @@ _NOT_SUCCEEDED = kv_pb2.TxnResponse()
 
 
 def key_value(kv: KeyValue) -> common_pb2.KeyValue:
-    """Converts a key to its protobuf message."""
+    """Converts a key-value pair to its protobuf message."""
     return common_pb2.KeyValue(
         key=kv.key,
         value=kv.value,
@@ -105,7 +111,7 @@ def key_value(kv: KeyValue) -> common_pb2.KeyValue:
 
 
 def key_columns(kvs: Sequence[KeyValue]) -> kv_pb2.KeyColumns:
-    """Converts neighbouring keys to the column format."""
+    """Converts key-value pairs to a `KeyColumns` message, which has one list per field."""
     return kv_pb2.KeyColumns(
         keys=[kv.key for kv in kvs],
         values=[kv.value for kv in kvs],

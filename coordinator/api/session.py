@@ -32,9 +32,9 @@ BROKEN_AFTER_S = 0.05
 """How long to wait after a stream has ended, to learn whether a broken connection was the cause."""
 
 SWEEP_IDS = 100
-"""The number of extra sessions that a stream examines after each keep-alive request, to forget ended sessions.
+"""Controls how fast a keep-alive stream finds and forgets the sessions that have ended.
 
-After a request for n sessions, the stream examines n + `SWEEP_IDS` of its sessions.
+After a request for n sessions, the stream checks for n + `SWEEP_IDS` of its sessions whether they still exist.
 """
 
 Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
@@ -64,7 +64,7 @@ class _Renewed:
         self._spared_until: dict[int, float] = {}
         """The expiry times of sessions that the leader has renewed, but that are not in this member's state yet.
 
-        Until that time, `sweep` does not treat them as ended.
+        `sweep` keeps such a session until its expiry time, although it can't find the session in the local state.
         """
         self.attachments: dict[int, int] = {}
         """Maps each session to its attachment number, with which the leader identifies the stream that renews it."""
@@ -172,7 +172,7 @@ class SessionService:
     async def open(
         self, call: Call, request: session_pb2.SessionOpenRequest
     ) -> session_pb2.SessionOpenResponse:
-        """Opens a session with the client's id or a random one."""
+        """Opens a session. Its id is random unless the request specifies an id."""
         grace_ms = request.disconnect_grace_ms if request.HasField("disconnect_grace_ms") else None
         revision, session, _ = await open_session(
             self._node,
@@ -190,7 +190,7 @@ class SessionService:
         self,
         stream: Stream[session_pb2.SessionKeepAliveRequest, Message],
     ) -> None:
-        """Renews sessions, request by request. Reports to the node if the stream breaks."""
+        """Renews the sessions that each request names. Calls `Node.connection_lost` if the stream breaks."""
         renewed = _Renewed(self._node)
         clock, answered_at = asyncio.get_running_loop().time, math.inf
         try:
@@ -268,7 +268,7 @@ class SessionService:
     async def _begin_get(
         self, call: Call, request: session_pb2.SessionGetRequest
     ) -> session_pb2.SessionGetRequest:
-        """Waits until the state may be read. `_finish_get` then returns the session and its keys."""
+        """Waits until this member's data is recent enough. `_finish_get` then returns the session and its keys."""
         deadline = self._deadline(call)
         await self._node.read(local=request.local, min_revision=0, deadline=deadline)
         return request

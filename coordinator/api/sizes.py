@@ -14,9 +14,9 @@ from coordinator_client.pb import kv_pb2
 
 PAGE_KEYS_MAX = 10_000
 PAGE_SIZE_BYTES = 256 * 1024
-"""A page ends after `PAGE_KEYS_MAX` keys, or when its prefixes take `PAGE_SIZE_BYTES` together."""
+"""A response ends after `PAGE_KEYS_MAX` keys, or when the prefixes that it lists total `PAGE_SIZE_BYTES`."""
 CHANGES_MAX = 500
-"""The maximum number of one key's changes that are measured in one step.
+"""The maximum number of entries in one key's history that are measured in one step.
 
 Each such step counts as one key towards `PAGE_KEYS_MAX`.
 """
@@ -43,7 +43,10 @@ def _sizes(node: Node, whole: Selector, position: kv_pb2.SizesPosition) -> Itera
 
 
 async def measure(node: Node, request: kv_pb2.SizesRequest) -> kv_pb2.SizesResponse:
-    """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
+    """Returns one page of total sizes by prefix, without the response header. Raises RequestError.
+
+    Lets other tasks run while it measures the keys.
+    """
     whole, page = with_prefix(request.prefix), kv_pb2.SizesResponse()
     page.next.CopyFrom(request.start)
     keys_left, size_left, slicer = PAGE_KEYS_MAX, PAGE_SIZE_BYTES, TimeSlicer(node.user)

@@ -1,4 +1,4 @@
-"""The gRPC service `coordinator.v1.Subscribers`: reports which programs follow which services."""
+"""The gRPC service `coordinator.v1.Subscribers`: reports which programs subscribe to which services."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class SubscriberService:
     async def list(
         self, call: Call, request: pb.ListSubscribersRequest
     ) -> pb.ListSubscribersResponse:
-        """Returns the programs that follow a service."""
+        """Returns the programs that subscribe to changes of a service's instances."""
         node = self._node
         found = await UserSubscribers(node, self._catalog).of_service(
             request.service, ITEMS_MAX, deadline_of(call, node.timing)
@@ -48,7 +48,7 @@ class SubscriberService:
         return response
 
     async def graph(self, call: Call, request: pb.DependenciesRequest) -> pb.DependenciesResponse:
-        """Returns which services follow which others."""
+        """Returns the dependency graph, in which a service depends on each service that it subscribes to."""
         node = self._node
         deadline = deadline_of(call, node.timing)
         found = await UserSubscribers(node, self._catalog).dependencies(deadline)

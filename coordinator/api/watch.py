@@ -31,7 +31,8 @@ STALE_PAUSE_S = 1.0
 CLOSED_AT_ONCE_MAX = 16
 """If a stream ends with at most this many watches, they are removed immediately.
 
-Removing more watches is postponed until the scheduler has time, because many streams may end together.
+If the stream has more watches, their removal waits for a time slice from the scheduler. Many streams may end together,
+and must not block the event loop.
 """
 SPARSE_REVISIONS = 100
 SPARSE_S = 60.0
@@ -127,7 +128,7 @@ class _StreamHandler:
         self._starting: dict[int, asyncio.Task[None]] = {}
         self._last_id = 0
         self._grouped = False
-        """Whether the client accepts messages for several watches."""
+        """Whether the client accepts grouped messages, which carry the responses of several watches."""
         self._emptied: asyncio.Event | None = None
         """Set when no watch is left. It is None until the client has ended its side of the stream."""
         # A task acquires this lock before it takes events from the watches' queues, and releases it after sending them.
@@ -237,7 +238,7 @@ class _StreamHandler:
             task.add_done_callback(lambda done: self._started(watch_id, done))
 
     def _started(self, watch_id: int, task: asyncio.Task[None]) -> None:
-        # Another watch may use the id by now.
+        # Only remove this task's own entry, because a newer watch may have reused the id.
         if self._starting.get(watch_id) is task:
             del self._starting[watch_id]
 
@@ -316,7 +317,8 @@ class _StreamHandler:
         if _requires_current(create):
             node.freshness.require()
         await self._check_history(create, deadline)
-        # A linearizable read is only needed if the server chooses where the watch begins.
+        # A linearizable read is only needed if the request has no start revision, so that the watch begins at the
+        # latest one.
         local = create.local or create.start_revision > 0
         await node.read(local=local, min_revision=create.min_revision, deadline=deadline)
         async with self._writing:
@@ -328,7 +330,8 @@ class _StreamHandler:
             if parts and not create.with_snapshot:
                 message = "the user may only read some of the keys, so the watch needs a snapshot"
                 raise RequestError(Status.ABORTED, "RIGHTS_CHANGED", message)
-            # `created` says where the watch begins, and must be the first message of the watch.
+            # The `created` response tells the client at which revision the watch begins, and must be the first message
+            # of the watch.
             start = create.start_revision or node.state.revision + 1
             watcher = self._watches.create(
                 watch_id,
@@ -425,7 +428,7 @@ class _StreamHandler:
                 await self._send_encoded(group.revision, encoded)
 
     async def _send_all(self) -> None:
-        """Sends the events of the ready watches, until a message is full or the scheduler's time is used up."""
+        """Sends the watches' pending events, until a message is full or this task's time slice is used up."""
         group = self._new_group()
         for prev_kv, batches, watch_ids in self._watches.take_alike():
             if group.full:
@@ -476,7 +479,7 @@ class _StreamHandler:
             )
 
     def _tick(self) -> None:
-        """Runs periodically, and makes `write` send progress to the idle watches that asked for it."""
+        """Runs periodically, and makes `write` send progress notifications to the idle watches that want them."""
         self._timer = self._loop.call_later(self._node.timing.watch_progress_ms / 1000, self._tick)
         sparse_due = self._sparse_due()
         for each in self._creates.values():

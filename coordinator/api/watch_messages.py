@@ -49,7 +49,10 @@ def shared_message(
 
 
 def snapshot_message(node: Node, snapshot: Snapshot, watch_id: int) -> PartlyEncoded:
-    """Returns the message with a part of a snapshot. Its keys are encoded once for all watches that get them."""
+    """Returns the message with one page of a watch's snapshot, which lists the keys that exist when it starts.
+
+    The page is encoded once, and shared by all watches that receive it.
+    """
     page = snapshot.page
     if page.encoded is None:
         keys = watch_pb2.WatchSnapshot(kvs=[render.key_value(kv) for kv in page.kvs])
@@ -90,8 +93,9 @@ class EventGroup:
         """`size_max` is the approximate maximum size of a message, in bytes."""
         self._size_max = size_max
         self._watch_ids: set[int] = set()
-        # Maps (prev_kv, ids of the batches) to the watches that get those batches, and to the encoded parts. `_kept`
-        # holds references to the batches, so that no other object gets the same id.
+        # Each dict key consists of `prev_kv` and the Python `id()` of some event batches. Its value has the ids of the
+        # watches that get those batches, and the encoded batches. `_kept` holds references to the batches, so that
+        # Python does not reuse their `id()`.
         self._entries: dict[tuple[object, ...], tuple[list[int], list[bytes]]] = {}
         self._kept: list[Sequence[MatchedBatch]] = []
         self._size = 0

@@ -20,7 +20,7 @@ LOST = "lost"
 
 OK = "OK"
 FURTHER = "FURTHER"
-"""The `result` of a summary entry, which counts the events beyond `audit_entries_per_min_max`."""
+"""The `result` of an entry that only counts events, because they exceeded `audit_entries_per_min_max`."""
 
 TEXT_LENGTH_MAX = 256
 KEY_SIZE_BYTES_MAX = 256
@@ -32,7 +32,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
-    """An audited event. Equal events are counted together."""
+    """An event for the audit log. Repeats of the same login or denial are combined into one entry with a count."""
 
     kind: str
     """LOGIN, DENIED, CHANGE or LOST."""
@@ -83,7 +83,7 @@ _decode = msgspec.json.Decoder(_Line).decode
 
 
 def short(text: str) -> str:
-    """Returns a client's text for an event, truncated to `TEXT_LENGTH_MAX` characters."""
+    """Truncates a string from a client, such as a user name, to `TEXT_LENGTH_MAX` characters."""
     return text if len(text) <= TEXT_LENGTH_MAX else text[:TEXT_LENGTH_MAX] + "…"
 
 
@@ -163,7 +163,7 @@ def _read_time(text: str) -> int:
 
 
 def _bytes_field(name: str, value: bytes | None) -> Mapping[str, str]:
-    """Returns a field as in the JSON of `coordctl`: text, or base64 for bytes that are not UTF-8."""
+    """Encodes bytes as a JSON field, as `coordctl` does: as text if they are UTF-8, and otherwise as base64."""
     if value is None:
         return {}
     try:

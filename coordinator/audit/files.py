@@ -50,7 +50,7 @@ class Query(msgspec.Struct, frozen=True):
     """If not empty, only entries with this kind of event match."""
 
     def matches(self, entry: Entry) -> bool:
-        """Returns whether an entry is wanted."""
+        """Returns whether an entry passes all filters of this query."""
         event = entry.event
         return (
             entry.time_ms >= self.since_ms
@@ -60,7 +60,7 @@ class Query(msgspec.Struct, frozen=True):
         )
 
     def _touches(self, key: bytes | None, end: bytes | None) -> bool:
-        """Returns whether a range of keys has a part below the prefix."""
+        """Returns whether a range of keys includes any key that starts with `self.prefix`."""
         if key is None:
             return False
         low, high = bounds(Selector(key, end))
@@ -155,7 +155,7 @@ class AuditFiles:
         return self.path.with_name(f"{self.path.name}.{number}")
 
     def _rotate(self) -> None:
-        """Renames all files, and deletes those beyond the limit."""
+        """Rotates the log: moves each file to the next numeric suffix, and keeps at most `audit_files_max` files."""
         number = self._files_max
         while self._delete(self._old(number)):
             number += 1
@@ -258,7 +258,7 @@ def _mark(file: BinaryIO) -> int:
 
 
 def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[BinaryIO, int]]:
-    """Yields the files with content before a position, the newest first, each with the size of that content.
+    """Yields `(file, end offset)` for the part of the log before `position`, with the newest file first.
 
     Yields nothing if the position's file was deleted, because all older files were deleted before it.
     """
@@ -273,7 +273,7 @@ def _back_from(files: Sequence[BinaryIO], position: str) -> Iterator[tuple[Binar
 
 
 def _from(files: Sequence[BinaryIO], position: str) -> Sequence[BinaryIO]:
-    """Returns the files from a position on.
+    """Returns the file that contains `position`, after seeking to that position, and all newer files.
 
     If rotation has deleted the position's file, all remaining files are newer, so all of them are returned.
     """

@@ -1,8 +1,9 @@
 """The audit log of this node: logins, denied requests and administrative calls.
 
 The event loop only puts entries into a queue; a thread writes them. Clients can cause any number of logins and denials,
-so these are limited per period. The first entry is written at once, and identical entries in the same period are only
-counted. The number of distinct entries in a period is limited too; further ones are only counted.
+so their entries are rate-limited. Within each period of `PERIOD_S`, the first occurrence of an event is written at
+once, and its repeats are only counted. If a period has too many different events, for example logins of many users, the
+further events are also only counted.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class AuditLog:
         repeats.since_ms = repeats.since_ms or now
 
     def end_period(self) -> None:
-        """Writes how often events were repeated, and begins to count again."""
+        """Ends the current rate-limiting period: writes how often each event was repeated, and resets the counts."""
         if self._period is not None:
             self._period.cancel()
             self._period = None
@@ -131,8 +132,8 @@ class AuditLog:
         if not position:
             self.end_period()
             if self._writing is not None:
-                # Wait for the write in progress. Its end hands the queued entries to the thread, so they are on disk
-                # before the search runs there.
+                # Wait for the write in progress. When it finishes, it passes the queued entries to the worker thread.
+                # The search runs on the same thread afterwards, so it finds those entries on disk.
                 await asyncio.wait({self._writing})
         return await self._read(partial(self._files.search, query, position))
 

@@ -34,14 +34,14 @@ _parse_cached = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
 
 
 class Revoked(str):
-    """The reason for a refusal that is due to a revocation."""
+    """A message that says why a peer was refused. This type shows that the cause is a revoked certificate."""
 
     __slots__ = ()
 
 
 @dataclass
 class _Use:
-    """The open connections that have a given CA in their chain, and the time of the latest such handshake."""
+    """Records the use of one CA: the open connections whose certificate chains contain it, and their last handshake."""
 
     last_s: float = 0.0
     connections: WeakSet[Connection] = field(default_factory=WeakSet)
@@ -89,7 +89,7 @@ class Admission:
         }
 
     def with_lists(self, lists: Revocations) -> Admission:
-        """Returns an admission that also applies these revocation lists, or `self` if they add no entry."""
+        """Returns a copy that also enforces the CRLs in `lists`, or `self` if they revoke nothing new."""
         stricter = copy.copy(self)
         stricter._lists = self._lists.joined(lists)
         return self if stricter._lists is self._lists else stricter
@@ -154,8 +154,8 @@ class Admission:
     ) -> str:
         """Like `refusal`, but checks the certificates as the peer sent them, when no verified chain is available.
 
-        Revocations are always checked. Set `dates` for a new client connection, to check validity dates and purposes
-        too.
+        Revocations are always checked. Set `dates` for a new client connection, to check validity dates and extended
+        key usage too.
         """
         if not shown:
             return "its certificates can't be read"
@@ -197,7 +197,10 @@ class Admission:
         return self._lists.include(authority) or self._revoked.include_issuer(authority)
 
     def _is_reissued(self, authority: Certificate) -> bool:
-        """Returns whether the CA file has a valid, unrevoked reissue of a CA, with the same key and issuer."""
+        """Returns whether the CA file has a replacement for the CA certificate `authority`.
+
+        The replacement must be valid, unrevoked and not older, and must have the same key and issuer.
+        """
         return any(
             each.is_version_of(authority)
             and each.issuer == authority.issuer

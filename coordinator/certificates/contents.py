@@ -1,4 +1,4 @@
-"""Reads a node's certificate, key and authorities into memory."""
+"""Reads a node's certificate, private key and CA certificates into memory."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ class Contents:
             self.revocations = parse_revocations(self.authorities_pem, authorities)
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
-        # On the client port, verify chains up to their root: the root's constraints may be all that prevents an
-        # intermediate CA from issuing certificates for arbitrary users.
+        # On the port for clients, verify each chain up to its root CA. If verification stopped at an intermediate CA,
+        # the root's constraints would be ignored, and that CA could issue certificates for arbitrary users.
         if "client" not in purposes:
             trusted = replace(trusted, up_to_roots=True)
         self.certificates = Certificates(own, certificate, trusted, authorities, purposes)

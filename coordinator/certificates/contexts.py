@@ -17,7 +17,7 @@ from coordinator_common.x509 import Certificate
 
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 _TRUSTED_FOR_CLIENTS = bytes.fromhex("300c300a06082b06010505070302")
-"""OpenSSL's trust settings of a certificate (`X509_CERT_AUX`) in DER, with client authentication as the one use."""
+"""OpenSSL's trust settings of a certificate (`X509_CERT_AUX`) in DER, allowing only client authentication."""
 _DESCRIPTORS = Path("/proc/self/fd")
 
 
@@ -91,10 +91,11 @@ def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Cont
 
 
 def _mark_as_anchors(context: ssl.SSLContext, intermediates: Iterable[Certificate]) -> None:
-    """Makes some intermediates trust anchors for clients, as `openssl x509 -addtrust clientAuth` does.
+    """Marks intermediate CAs as trust anchors for client certificates, like `openssl x509 -addtrust clientAuth`.
 
     Call this before loading the CA file, because OpenSSL keeps the first copy of a certificate. OpenSSL checks neither
-    the purposes nor the dates of such an anchor. So the purposes are checked here, and the dates in `Admission`.
+    the purposes (extended key usage) nor the dates of such an anchor. So the purposes are checked here, and the dates
+    in `Admission`.
     """
     marked = "".join(
         ssl.DER_cert_to_PEM_cert(each.der + _TRUSTED_FOR_CLIENTS)

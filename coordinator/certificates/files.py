@@ -88,8 +88,8 @@ class Renewable(Generic[T]):
     def renew(self, force: bool = False) -> bool:
         """Reloads the files after a change or a failed reload, or if `force` is set. Returns whether `current` is new.
 
-        `current` is kept if the files can't be used, for instance while only some of them have been replaced. New
-        revocations apply even then, through a new `admission`. Any thread may call this method.
+        `current` is kept if the files can't be used, for instance while only some of them have been replaced. Even
+        then, `admission` is updated with any new revocations from the CA file. Any thread may call this method.
         """
         with self._reloading:
             self._warn_of_expiry()
@@ -128,7 +128,8 @@ class Renewable(Generic[T]):
     def _reload(self) -> None:
         contents = self._read()
         check_pair(contents)
-        # Refuse only new mistakes: a mistake that the current files already have must not block a renewal.
+        # Refuse a CA file with content that OpenSSL would skip, unless the file in use has such content too. An
+        # existing mistake must not block a renewal.
         if (ignored := ignored_content(contents)) and not ignored_content(self.contents):
             raise ConfigError(ignored)
         admission = Admission(contents, self._revoked, self.admission)

@@ -36,16 +36,16 @@ class Revocations:
             serials.update(entry.serial_number for entry in each)
 
     def include(self, certificate: Certificate) -> bool:
-        """Returns whether a certificate is on a list of its issuer."""
+        """Returns whether a certificate is on a CRL of its issuer."""
         return certificate.serial in self._serials.get(certificate.issuer, ())
 
     @property
     def count(self) -> int:
-        """How many certificates are on the lists."""
+        """How many certificates are on the CRLs."""
         return sum(map(len, self._serials.values()))
 
     def has_list_of(self, authority: Certificate) -> bool:
-        """Returns whether an authority has a list, even an empty one."""
+        """Returns whether there is a CRL from the CA `authority`, even an empty CRL."""
         return authority.subject in self._serials
 
     def joined(self, other: Revocations) -> Revocations:
@@ -62,7 +62,7 @@ class Revocations:
         return both
 
     def __bool__(self) -> bool:
-        """Whether there are any lists."""
+        """Whether there are any CRLs."""
         return bool(self._serials)
 
 

@@ -14,7 +14,7 @@ from coordinator_common.x509 import Certificate
 
 CERTIFICATES_CACHED_MAX = 4_096
 FILE = "revoked.json"
-"""The file in the data folder that maps each revoked certificate's id to the value stored for it in the cluster."""
+"""The file in the data folder with this node's copy of the cluster's revocation records, by certificate id."""
 
 
 class RevokedByCluster:
@@ -45,7 +45,7 @@ class RevokedByCluster:
 
 
 def read_remembered(data_dir: Path) -> dict[str, str]:
-    """Returns the revocations that the node of a data folder has seen. Raises ConfigError."""
+    """Reads the revocations that `remember` has saved in a node's data folder. Raises ConfigError."""
     file = data_dir / FILE
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, str])

@@ -37,7 +37,10 @@ class Validity:
     missing_host: str = ""
     """A host that the certificate should name, but does not."""
     authorities: tuple[str, ...] = ()
-    """The labels of CAs, oldest first: all CAs of a CA file, or the CAs that have signed a node's certificate chain."""
+    """The `Certificate.label` of each CA, oldest first.
+
+    For a CA file, all its CAs are listed. For a node's certificate, the CAs that signed its chain are listed.
+    """
     id: str = ""
     """The `Certificate.id` of the first certificate of a chain."""
     revoked: bool = False
@@ -95,8 +98,8 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
     parents = _signers(intermediates, authorities)
     if replace(authorities, certificates=[*roots, *intermediates]).rootless:
-        # The file lacks the issuer of some intermediate CA, so its chain can't be followed. Count all roots as parents,
-        # because the chain could lead to any of them.
+        # The file lacks the issuer of some intermediate CA, so its chain can't be followed. Report every root CA as an
+        # issuer of intermediates (`parents`), because the chain could lead to any of them.
         parents += roots
     return Validity(
         authorities=_labels(authorities.certificates),

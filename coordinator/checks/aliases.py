@@ -1,4 +1,4 @@
-"""Checks that mirror the health of another instance, or of a Consul node."""
+"""Alias checks: health checks that copy the health of another service instance, or of a Consul node (a machine)."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Aliases:
                 del self._checks[alias.node]
 
     def concerned(self, changed: Instance) -> dict[tuple[str, str], None]:
-        """Returns service and id of the instances whose aliases may depend on an instance."""
+        """Returns `(service, id)` of each instance with an alias check whose result may depend on `changed`."""
         checks = self._checks.get(changed.node, {})
         return {check.pair: None for check, alias in checks.items() if _is_target(alias, changed)}
 
@@ -48,14 +48,14 @@ def mirror(
     """Runs an alias check once. Like a probe, it returns why the check failed, or None if it passed."""
     present, target = catalog.on_node(alias.node), None
     if not alias.id:
-        # No permission check is needed: a user who may see an instance may also see the health of its node.
+        # No permission check is needed: a user who may see an instance may also see the health of its machine.
         target = catalog.record(alias.node, [check.service])
     elif (owner := catalog.instance(*check.pair)) is not None:
         rights = authority_of(state, owner)
         named = (i for i in present if i.id == alias.id)
         found = (i for i in named if rights.missing(Range(keys_of(i.service))) is None)
-        # Instances of several users may have this id on the same Consul node. Prefer an instance that the alias's owner
-        # may change.
+        # Instances of several users may have this id on the same Consul node. Prefer an instance that the user who
+        # registered the alias check may modify.
         target = min(found, key=lambda i: (not may_change(rights, i), *i.claim), default=None)
     what = "the aliased instance" if alias.id else "the node"
     if target is None:

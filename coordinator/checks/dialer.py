@@ -1,4 +1,4 @@
-"""Finds the address at which the target of a check answers. Also decides where a check may connect."""
+"""Finds the address at which the target of a check answers. Also decides which addresses are allowed."""
 
 from __future__ import annotations
 

@@ -30,7 +30,8 @@ def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
         ("grpc.enable_retries", 0),
         # Each run has a connection of its own, to check whether a new client would be served.
         ("grpc.use_local_subchannel_pool", 1),
-        # Limits how long gRPC keeps connecting, and uses a file descriptor, after the check has ended.
+        # Despite its name, this option sets gRPC's connect timeout. It limits how long a connection attempt holds a
+        # file descriptor after the check has ended.
         ("grpc.min_reconnect_backoff_ms", max(100, round(timeout_s * 1000))),
         ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX),
         ("grpc.max_metadata_size", HEAD_BYTES_MAX),
@@ -98,6 +99,6 @@ async def _ask(
     if response.status == health_pb2.HealthCheckResponse.SERVING:
         return None
     names = health_pb2.HealthCheckResponse.ServingStatus
-    # A server may return a number that has no name.
+    # A server may return a status that the enum `ServingStatus` does not define.
     known = response.status in names.values()
     return f"it says {names.Name(response.status) if known else response.status}"

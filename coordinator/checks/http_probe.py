@@ -40,7 +40,7 @@ _dialer: ContextVar[Dialer] = ContextVar("dialer")
 
 
 class Warned(str):
-    """The note of a check that passed with a warning."""
+    """A check's output message. This type shows that the check passed with a warning, and did not fail."""
 
     __slots__ = ()
 
@@ -143,7 +143,7 @@ async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: i
 
 
 def _connected() -> TolerantHandler:
-    """Returns the protocol for a new connection, and cancels the attempts to reach other addresses.
+    """Returns the asyncio protocol for a new connection, and cancels the attempts to reach other addresses.
 
     As in Go's client, the first address to connect wins, before any TLS handshake.
     """
@@ -161,9 +161,10 @@ class HttpProbe:
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
-            # The session needs no limits, because the runner limits concurrency, and the prober enforces timeouts.
+            # The session needs no limits, because the callers limit how many checks run at once, and `Prober` enforces
+            # timeouts.
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
-            # aiohttp has no public way to choose the protocol.
+            # aiohttp has no public way to choose the asyncio protocol class of its connections.
             connector._factory = partial(_connected)  # type: ignore[assignment]  # a subclass
             self._session = aiohttp.ClientSession(
                 connector=connector,

@@ -1,7 +1,8 @@
-"""Applies the guard (self-preservation, `guard.py`) to instances on hosts whose agents have fallen silent.
+"""Keeps a service usable when the agents on most of its hosts stop sending heartbeats at about the same time.
 
-The loss of a host does not delete its instances, so the guard only has to mark them as guarded. Clients use marked
-instances while the service has no healthy instance.
+This protection is called the guard (self-preservation; see `guard.py`). The instances of a lost host stay in the
+catalog, so the guard only has to mark them as guarded. Clients use marked instances while the service has no healthy
+instance.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class LostHosts:
         """Maps each service to the hosts on which its instances are guarded."""
         self._counted_at = float("-inf")
         self._reviewed: set[str] = set()
-        """The services whose unmarked instances were checked again since the last loss of a host."""
+        """The services for which `note` has already requested new checks since the last loss of a host."""
 
     def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
         """Records a change in the catalog, and returns the service and id of each instance to check again.
@@ -58,7 +59,7 @@ class LostHosts:
             self._reviewed.clear()
 
     def guards(self, instance: Instance, now_s: float) -> bool:
-        """Returns whether an instance was lost together with most others of its service, within the guard's window."""
+        """Returns whether an instance was lost together with most others of its service, within `guard_window_ms`."""
         if instance.node not in self._lost_at:
             return False
         if now_s - self._counted_at > RECOUNT_S:

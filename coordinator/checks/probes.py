@@ -96,13 +96,13 @@ class Prober:
         return None
 
     async def close(self) -> None:
-        """Closes all connections and cancels look-ups."""
+        """Closes all connections and cancels pending DNS look-ups."""
         self._resolver.close()
         await self._http.close()
 
 
 def one_line(text: str) -> str:
-    """Returns a text from a target or a library as a note: one printable line of a limited length."""
+    """Reduces a message from a checked server or a library to one printable line of limited length."""
     line = " ".join(text.split())[:NOTE_SIZE_MAX]
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 

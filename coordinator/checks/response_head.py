@@ -31,7 +31,7 @@ def _reduced(head: bytes) -> bytes:
 
 
 class TolerantHandler(ResponseHandler):
-    """The protocol of a connection that carries one request."""
+    """The asyncio protocol that reads one HTTP response, and drops unneeded headers before aiohttp parses it."""
 
     _head: bytearray | None = None
     _start = 0
@@ -39,7 +39,7 @@ class TolerantHandler(ResponseHandler):
     _in_body = False
 
     def data_received(self, data: bytes) -> None:
-        """Holds data back until the head is complete."""
+        """Buffers received data until the status line and all headers have arrived, then passes it to aiohttp."""
         if self._in_body:
             super().data_received(data)
             return

@@ -40,10 +40,10 @@ from coordinator.state.results import TxnResult
 from coordinator.work.steps import TimeSlicer
 
 STARTS_MAX = 32
-"""The maximum number of runs that begin in one iteration of the event loop."""
+"""The maximum number of health checks that are started in one iteration of the event loop."""
 
 TOLERANCE_S = 0.005
-"""Runs that are due within this time begin at once, because a timer may fire early by the loop's coarse clock."""
+"""A check may start this much before it is due, because the event loop's timers can fire slightly early."""
 
 FIRST_RUNS_PER_S = 200.0
 """The rate at which checks without a result get their first run, so that new checks do not all run at once."""
@@ -59,7 +59,7 @@ WARNING_PERIOD_S = 10.0
 """The least time between two warnings that checks can't be run."""
 
 STOP_S = 0.5
-"""How long cancelled runs may take to end."""
+"""How long a node that shuts down waits for its cancelled checks to end."""
 
 MAINTENANCE = "maintenance"
 
@@ -104,7 +104,10 @@ class CheckRunner:
         self._held: frozenset[int] = frozenset()
         """The slots that this node held when `_slots_changed` was last called."""
         self._admitted: dict[InstanceId, dict[str, None]] = {}
-        """The names of the checks that fit within `checks_max`, by instance, whichever node runs them."""
+        """Maps each instance to the names of its checks that are allowed under the cluster-wide limit `checks_max`.
+
+        Checks that other nodes run are included.
+        """
         self._admitted_count = 0
         self._scheduled: dict[InstanceId, dict[str, ScheduledCheck]] = {}
         """The checks that this node runs, by instance and name."""
@@ -115,7 +118,7 @@ class CheckRunner:
         self._runs: set[asyncio.Task[None]] = set()
 
     def register(self, background: Background) -> None:
-        """Registers the tasks. When they stop, the slots are released, so that other nodes take over."""
+        """Registers the runner's background tasks. When they stop, this node releases its slots to other nodes."""
         background.on_stop(self._end_runs)
         background.task("checks: follow the catalog", self._subscribe)
         background.task("checks: schedule", self._follow)
@@ -127,7 +130,7 @@ class CheckRunner:
         return frozenset(self._assignment.held)
 
     async def _end_runs(self) -> None:
-        # The session that holds the slots is closed by now, so no new run begins.
+        # No new check can start here, because this node has already released its slots by closing its session.
         for run in list(self._runs):
             run.cancel()
         if self._runs:
@@ -139,7 +142,7 @@ class CheckRunner:
     # --- which checks ---------------------------------------------------------------------------------
 
     async def _subscribe(self) -> None:
-        """Records which instances change."""
+        """Watches the catalog, and queues each changed instance so that its checks are updated."""
         subscription = self._catalog.subscribe(EVERY)
         self._look_at_all()
         try:
@@ -219,7 +222,7 @@ class CheckRunner:
         return name in admitted
 
     def _schedule_checks(self, instance: Instance) -> None:
-        """Schedules exactly the checks that an instance declares."""
+        """Schedules the checks that an instance declares, and removes the checks that it no longer declares."""
         now = self._loop.time()
         pair = instance.service, instance.id
         checks = self._scheduled.setdefault(pair, {})
@@ -265,7 +268,10 @@ class CheckRunner:
         return scheduled
 
     def _age_s(self, instance: Instance) -> float:
-        """Returns the time since the instance was registered. Another node may have run its checks until now."""
+        """Returns the seconds since the instance was registered.
+
+        This uses the stored timestamp, because this node may have only just taken over the instance's checks.
+        """
         state = self._node.state
         kv = state.get(transactions.definition_key(instance))
         return (state.time.time_ms - kv.stamp.time_ms) / 1000 if kv and kv.stamp else 0.0
@@ -374,7 +380,7 @@ class CheckRunner:
             log.warning("a health check could not be run; others may be affected", reason=reason)
 
     def _exceeded_limit(self, scheduled: ScheduledCheck) -> str | None:
-        """Returns the message for a check that is beyond a limit, or None."""
+        """Returns a failure message if the instance or cluster has too many checks to run this one, or else None."""
         instance = self._catalog.instance(*scheduled.pair)
         if scheduled.dropped or instance is None:
             # Don't admit a check that is gone, because nothing would remove it from `_admitted` again.
@@ -389,15 +395,15 @@ class CheckRunner:
         return None
 
     async def _write_result(self, scheduled: ScheduledCheck, failure: str | None) -> None:
-        """Counts the result of a run, and writes the result of the check if it has changed."""
+        """Counts a run towards the check's thresholds, and stores the check's result if it has changed."""
         instance = self._catalog.instance(*scheduled.pair)
         revision = self._assignment.held.get(slot_of(*scheduled.pair))
         if instance is None or revision is None or not scheduled.matches(instance):
             return
         known = self._catalog.result(*scheduled.pair, scheduled.name)
         if scheduled.result_was_deleted(known):
-            # Reset the check here instead of waiting for the catalog to report the deletion. The catalog reports
-            # nothing if the deleted result dates from before the instance's program was restarted.
+            # The stored result was deleted, so reset the check's counts now. Waiting for a notification from the
+            # catalog would not work: it sends none for a deleted result that predates a restart of the instance.
             self._schedule_checks(instance)
             return
         result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)

@@ -18,7 +18,7 @@ RECHECK_S = 10.0
 """The interval for a check with an invalid definition. Each run only makes sure that its failure is stored."""
 
 SETTLED_FACTOR = 10
-"""The factor by which the interval of a check that mirrors a Consul node grows while its result is `passing`.
+"""Multiplies the interval of an alias check that copies the health of a machine, while the check is passing.
 
 Such checks are numerous, because each instance that an agent registers has one.
 """
@@ -85,7 +85,7 @@ class ScheduledCheck:
         self.failed = False
         """Whether the last run failed."""
         self.settled = False
-        """Whether the check mirrors a Consul node and its stored result is `passing`; see `SETTLED_FACTOR`."""
+        """Whether the check copies a machine's health and its stored result is `passing`; see `SETTLED_FACTOR`."""
         self.critical_since: float | None = None
         self.removable_from = 0.0
         """When the next attempt to remove the instance may begin."""
@@ -102,11 +102,14 @@ class ScheduledCheck:
 
     @property
     def alias(self) -> Alias | None:
-        """The instance or node that the check mirrors, or None if the check is not an alias."""
+        """The instance or machine whose health this check copies, or None if it is not an alias check."""
         return None if self.check is None else self.check.alias
 
     def matches(self, instance: Instance) -> bool:
-        """Returns whether the instance's program has not restarted or moved, and still declares exactly this check."""
+        """Returns whether this object still applies to `instance`.
+
+        It does not apply if the instance has restarted or moved, or if the check's definition has changed.
+        """
         return self.basis == _basis(instance, self.name)
 
     def result_was_deleted(self, known: CheckResult | None) -> bool:
@@ -117,7 +120,7 @@ class ScheduledCheck:
         return self.had_result and known is None
 
     def note_status(self, status: str, now: float) -> None:
-        """Records the status of the check as clients see it."""
+        """Tracks since when the check has been critical. `status` is the status that the catalog shows to clients."""
         if status != "critical":
             self.critical_since = None
         elif self.critical_since is None:
@@ -180,8 +183,8 @@ def result_to_write(
 ) -> InstanceState | None:
     """Returns the result to write after a run, or None if the stored result stays.
 
-    A change of only the note is written in two cases: if `note_is_due` is true, and if the stored result is older than
-    the instance's definition.
+    If only the note (the text that explains the status) has changed, the result is written in two cases: if
+    `note_is_due` is true, and if the stored result is older than the instance's definition.
     """
     definition = instance.check_definitions[scheduled.name]
     state = InstanceState(status, note, guarded)

@@ -28,7 +28,7 @@ class CheckSettings(Section):
     checks_concurrent_max: int = limit(
         256,
         "Maximum number of health checks that one node runs at the same time; further checks wait. Each running "
-        "check takes a file descriptor, or two while an address of its host does not answer.",
+        "check takes a file descriptor, or two while it tries a second IP address of its target.",
         descriptors=True,
     )
     check_body_bytes_max: int = limit(

@@ -23,7 +23,7 @@ class StartupProbes:
     __slots__ = ("_ends_at", "_regular_due")
 
     def __init__(self, registered_at: float = -math.inf) -> None:
-        """Without `registered_at`, the check only has its regular runs."""
+        """`registered_at` is when the instance was registered. If it is omitted, no startup probes are planned."""
         self._ends_at = registered_at + STARTUP_S_MAX
         self._regular_due: float | None = None
 
@@ -41,9 +41,9 @@ class StartupProbes:
     def plan(self, began: float, now: float, regular_due: float, earliest: float = 0.0) -> float:
         """Returns when the next run is due, after a run that lasted from `began` until `now`.
 
-        `regular_due` is ignored after a failed startup probe, because the regular run then keeps its time. No startup
-        probe is planned before `earliest`. Nor is one planned if it would delay the regular run, assuming that it takes
-        as long as the last run.
+        `regular_due` is the proposed time of the next regular run. It is ignored after a failed startup probe, because
+        a regular run has then been scheduled already. No startup probe is planned before `earliest`. Nor is one planned
+        if it would delay the regular run, assuming that it takes as long as the last run.
         """
         if self._regular_due is not None:
             regular_due, self._regular_due = self._regular_due, None

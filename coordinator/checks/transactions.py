@@ -43,8 +43,8 @@ def write_result(
 ) -> Txn:
     """Returns the transaction that writes the result of a check.
 
-    The result is written under the session of the definition, so that it is deleted together with the instance.
-    `revision` is the revision of the slot's key.
+    The result's key is attached to the session that registered the instance, so that it is deleted together with the
+    instance. `revision` is the revision of the slot's key.
     """
     value = encode_state(state.status, state.note[:NOTE_SIZE_MAX], guarded=state.guarded)
     put = Put(_result_key(instance, check), value, instance.session)
@@ -71,7 +71,7 @@ def remove_instance(
         unchanged(state_key(instance), state_revision),
     )
     results = _key(instance, CHECKS)
-    # "0" is the character after "/".
+    # "0" follows "/" in ASCII, so the last selector covers all keys that start with `results` and a slash.
     selectors = (
         Selector(definition_key(instance)),
         Selector(state_key(instance)),

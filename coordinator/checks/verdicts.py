@@ -50,7 +50,10 @@ class ResultCounter:
 
     @classmethod
     def of(cls, check: Check | None, known: InstanceState | None, initial: str | None) -> Self:
-        """Returns a counter that continues from the result `known`. `check` is None if the check is invalid."""
+        """Returns a counter that starts with the status of the stored result `known`.
+
+        `check` is None if the check's definition is invalid.
+        """
         status = known.status if known is not None and known.status in RESULTS else None
         if check is None:
             return cls(1, 1, status)

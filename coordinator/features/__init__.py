@@ -1,1 +1,4 @@
-"""Product features that are built on keys. They plug into a node in the same way as the protocols in `gateways/`."""
+"""Product features that are built on the key-value store.
+
+They plug into a node in the same way as the protocols in `gateways/`.
+"""

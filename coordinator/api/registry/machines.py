@@ -18,7 +18,7 @@ from coordinator_client.pb import registry_pb2 as pb
 
 
 class RegistryMachines:
-    """Lists and drains machines."""
+    """Lists the machines on which service instances run, and drains a machine so that it gets no new traffic."""
 
     def __init__(self, node: Node, catalog: Services) -> None:
         self._node = node

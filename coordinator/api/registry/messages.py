@@ -28,7 +28,7 @@ STATUSES: dict[registry_pb2.State, str] = {
     registry_pb2.STATE_MAINTENANCE: "maintenance",
     registry_pb2.STATE_UNKNOWN: "unknown",
 }
-"""Maps each state of the protobuf API to the status string that is stored in keys."""
+"""Maps each instance state of the protobuf API to the status string that the key-value store holds."""
 
 STATES = {status: state for state, status in STATUSES.items()}
 
@@ -47,7 +47,7 @@ def status_of(state: registry_pb2.State, default: str = "") -> str:
 def filter_of(
     request: registry_pb2.RegistryListRequest | registry_pb2.RegistryWatchRequest,
 ) -> InstanceFilter:
-    """Returns the filter in a request."""
+    """Returns the filter with which a List or Watch request selects instances."""
     audience = audience_of(request) if request.healthy or request.proxies else BALANCERS
     return InstanceFilter(request.healthy, request.tag, request.zone, audience=audience)
 
@@ -57,12 +57,15 @@ def audience_of(
     | registry_pb2.RegistryWatchRequest
     | registry_pb2.FollowRequest,
 ) -> Audience:
-    """Returns the request's `Audience`, which decides whether the client gets instances or their proxies."""
+    """Returns the request's `Audience`.
+
+    It decides whether the client is given a service's instances, or the proxies in front of them.
+    """
     return Audience.of(CLIENT.get(), request.proxies if request.HasField("proxies") else None)
 
 
 def registration_of(instance: registry_pb2.Instance) -> Registration:
-    """Returns the instance in a request. Raises FieldError."""
+    """Converts a protobuf `Instance` to a `Registration`. Raises FieldError."""
     return Registration(
         service=instance.service,
         id=instance.id,
@@ -113,7 +116,7 @@ def instance_message(instance: Instance) -> registry_pb2.Instance:
 
 
 def change_message(change: Change, was: bool, now: bool) -> registry_pb2.Change | None:
-    """Returns a change as a client sees it; see `listing.Seen`.
+    """Converts a change of an instance to the protobuf message for a watching client; see `listing.Seen`.
 
     `was` and `now` say whether the instance matched the client's filter before and after the change. An instance that
     begins to match the client's filter is reported as added, and an instance that no longer matches is reported as

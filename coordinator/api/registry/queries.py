@@ -180,7 +180,7 @@ class RegistryQueries:
 
 
 class _ChangeSender:
-    """Sends a snapshot, or the changes of one revision, in messages of a limited size."""
+    """Sends the initial list of instances (the snapshot), or one revision's changes, in size-limited messages."""
 
     def __init__(self, node: Node, stream: WatchStream, revision: int, local: bool) -> None:
         self._node = node
@@ -235,7 +235,8 @@ def _added(
 ) -> Iterator[bytes]:
     """Yields each matching instance as an encoded ADDED change.
 
-    For every other instance it yields empty bytes, so that the sender can pause while many instances are skipped.
+    For every other instance it yields empty bytes, so that the sender can let other tasks run while many instances are
+    skipped.
     """
     for instances in services:
         listed = matches.among(instances)

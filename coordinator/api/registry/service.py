@@ -79,7 +79,7 @@ class RegistryService:
     async def register(
         self, call: Call, request: registry_pb2.RegisterRequest
     ) -> registry_pb2.RegisterResponse:
-        """Writes the definition and the state of an instance, under the caller's session or a new one."""
+        """Registers an instance, and ties its lifetime to the caller's session or to a new session."""
         self._convert.check_size(request)
         request_id = self._convert.request_id(request, request.request)
         _check_session_fields(request, request_id)
@@ -134,7 +134,7 @@ class RegistryService:
     async def set_state(
         self, call: Call, request: registry_pb2.SetStateRequest
     ) -> registry_pb2.SetStateResponse:
-        """Writes the state of an instance, under the session that owns its definition."""
+        """Sets the state of an instance. The state's key is attached to the session that registered the instance."""
         self._convert.check_size(request)
         with field_errors():
             status = status_of(request.state)

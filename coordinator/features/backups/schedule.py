@@ -90,7 +90,7 @@ class Schedule:
         self._status = host.measures.backups = BackupStatus(self._interval_s)
         self._trial = Trial()
         self._untried = ""
-        """Why the newest backup could not be test-loaded; empty if it was tested."""
+        """Why the test that loads the newest backup could not run, or an empty string if it ran."""
         self._thread = ThreadPoolExecutor(1, "backup")
         """A dedicated thread for file operations, because a network file system may hang.
 

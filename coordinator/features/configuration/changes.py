@@ -46,7 +46,7 @@ from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_ne
 CHANGES_MAX = 1000
 
 DocumentKey = Annotated[
-    str, Meta(description="The key of the one document that the request applies to.")
+    str, Meta(description="The key of the configuration document that the request applies to.")
 ]
 
 
@@ -197,8 +197,9 @@ class RolledBack(Struct, kw_only=True):
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
     """Restores an application, or one document, as it was at a revision, in one transaction.
 
-    A deleted document that belonged to a session is not restored. To roll back only if nothing has changed since you
-    previewed the differences, send the `etag` from `GET /config/{application}/diff` in `If-Match`.
+    A deleted document is not restored if its key was ephemeral (attached to a session). To roll back only if nothing
+    has changed since you previewed the differences, send the `etag` from `GET /config/{application}/diff` in
+    `If-Match`.
     """
     selector = _selector(query.application, body.key)
     for _ in range(ATTEMPTS_MAX):
@@ -354,7 +355,7 @@ async def _refuse_to_undo(
     revision: int,
     following: NextVersion,
 ) -> None:
-    """Raises RequestError if the next version lacks changes that were made to the document after `revision`."""
+    """Raises RequestError if completing the rollout would undo changes made to the document after `revision`."""
     if now is not None and now.mod_revision <= revision:
         return
     changes = call.node.state.changes(Selector(key), revision + 1)
@@ -411,7 +412,7 @@ class Fault(Struct, kw_only=True):
 
 
 class Faults(Struct, kw_only=True):
-    """Programs that can't use the newest documents."""
+    """The programs that have reported that they can't apply an application's latest configuration."""
 
     faults: list[Fault]
 

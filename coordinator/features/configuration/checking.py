@@ -51,8 +51,8 @@ async def check_document(call: HttpCall, query: CheckQuery, body: bytes) -> Revi
         return await _review(call, key, body)
     if (following := read_next(body)) is None:
         return Review(fault="this is no next version of a document")
-    # The key's value wraps the document in a rollout record. Report no line number, because it would refer to the inner
-    # document and not to the text that the caller sent.
+    # This key holds a rollout, which is a record that contains the document's next version. Report no line number,
+    # because it would refer to the inner document and not to the text that the caller sent.
     return Review(fault=(await _review(call, key, following.document.encode())).fault)
 
 

@@ -87,7 +87,7 @@ async def list_applications(call: HttpCall) -> Applications:
 async def by_application(
     node: UserNode, kvs: list[KeyValue]
 ) -> dict[str, list[tuple[Place, KeyValue]]]:
-    """Returns the documents and single values among some keys, grouped by application."""
+    """Groups the keys in `kvs` by application. Skips keys that hold neither a document nor a single property."""
     found: dict[str, list[tuple[Place, KeyValue]]] = {}
     slicer = TimeSlicer(node.user)
     for kv in kvs:
@@ -221,7 +221,7 @@ def _document(place: Place, kv: KeyValue) -> Document:
 
 
 class MergedQuery(Struct, kw_only=True):
-    """Parameters that describe the program whose configuration is merged."""
+    """Parameters that select which configuration documents are merged, such as the application and its profiles."""
 
     application: ApplicationName
     profile: Annotated[
@@ -244,7 +244,7 @@ class MergedQuery(Struct, kw_only=True):
 
 
 class Property(Struct, kw_only=True):
-    """A value, and the document that it is from."""
+    """The value of a configuration property, and the name of the document that supplies it."""
 
     value: Any
     source: str

@@ -27,7 +27,7 @@ SIZE_BYTES_MAX = 32 * 1024 * 1024
 """The maximum total size of the keys and values that one request reads, and the maximum size of its answer."""
 
 Entries = list[tuple[bytes, bytes]]
-"""Keys with their values."""
+"""The `(key, value)` pairs in which configuration documents and single properties are stored."""
 
 Arguments = ParamSpec("Arguments")
 ResultT = TypeVar("ResultT")
@@ -69,16 +69,16 @@ def profiles_in(text: str) -> tuple[str, ...]:
 
 @job
 def check_document(format: str, content: bytes) -> None:
-    """Raises RequestError if a document can't be read."""
+    """Raises RequestError if a document can't be parsed."""
     read_properties(format, content)
 
 
 @job
 def merged(entries: Entries, request: Request, resolve: bool) -> tuple[list[str], bytes, bytes]:
-    """Merges the documents of a program.
+    """Merges all configuration documents that apply to the program that `request` describes.
 
-    Returns the titles of the sources, the JSON of the flat properties with their sources, and the JSON of the nested
-    settings.
+    Returns the names of the merged documents and two JSON texts. The first maps each flat property name, such as
+    `server.port`, to its value and source document. The second has the same values as a nested object.
     """
     sources = find_sources(entries, request)
     found = Merged(sources, resolve=resolve)

@@ -49,8 +49,8 @@ class ApplicationRow(Struct, kw_only=True):
     programs: Annotated[
         int | None,
         Meta(
-            description="The number of running programs for which the cluster tracks which configuration they have "
-            "loaded. It is null if the caller may not read the keys in which programs report this."
+            description="The number of running programs whose loaded configuration version is tracked. It is null if "
+            "the caller may not read the keys in which programs report their versions."
         ),
     ]
     faults: Annotated[

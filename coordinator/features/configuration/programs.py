@@ -35,7 +35,7 @@ from coordinator_common.configuration.keys import (
 from coordinator_common.configuration.reports import Report, Version, version_of
 
 REPORT_BYTES_MAX = 16 * 1024
-"""The maximum size of a program's report. Larger values are ignored."""
+"""The maximum size of the value in which a program reports its loaded version. Larger values are ignored."""
 
 
 class RunningProgram(Struct, kw_only=True):
@@ -81,7 +81,10 @@ class RunningPrograms(Struct, kw_only=True):
 
 
 class Programs:
-    """The endpoint that lists programs. It reads refresh records through `system`, which has all rights."""
+    """The endpoint that lists an application's running programs.
+
+    The results of refresh requests to Spring programs are read through `system`, which has all permissions.
+    """
 
     def __init__(self, system: Node) -> None:
         self._system = system

@@ -1,4 +1,4 @@
-"""Reads configuration documents from this member's state, and runs jobs on them on the event loop or in a worker."""
+"""Reads configuration documents from this member's state, and runs the parsing and merging jobs of `jobs.py`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ LIMIT_S = 30.0
 
 @dataclass(frozen=True)
 class Found:
-    """The keys of the applications that a request names."""
+    """The stored configuration keys and values of the applications that a request names."""
 
     entries: Entries
     revision: int
@@ -47,7 +47,7 @@ def read_keys(node: Node, prefix: str) -> tuple[KeyValue, ...]:
 
 
 def readable_keys(node: UserNode, prefix: str) -> list[KeyValue]:
-    """Returns the keys with a prefix that the user may read.
+    """Returns all keys under `prefix` that the user may read.
 
     Raises RequestError if the user may read nothing under the prefix, or if there are too many keys.
     """

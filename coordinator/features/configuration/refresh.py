@@ -71,7 +71,7 @@ def setup(host: Host) -> None:
 
 
 class Versions:
-    """The current version of each application's configuration, by the name of its service."""
+    """Tracks the current version of each application's configuration, indexed by the application's service name."""
 
     def __init__(self) -> None:
         self.complete = False
@@ -80,7 +80,10 @@ class Versions:
         self._changed: dict[str, int] = {}
 
     def note(self, update: Reload | Snapshot | list[MatchedBatch]) -> set[str]:
-        """Applies an update of the keys. Returns the services that it affects, where SHARED stands for all."""
+        """Updates the versions from a watch on the configuration keys.
+
+        Returns the names of the affected services. If the result includes SHARED, all services are affected.
+        """
         if isinstance(update, Reload):
             self.complete, self._revisions, self._versions = False, {}, {}
             return set()
@@ -118,7 +121,7 @@ class Versions:
         return self._versions.get(SHARED, {}) | self._versions.get(service, {})
 
     def changed_since(self, record: Record, service: str) -> bool:
-        """Returns whether the configuration of a service has changed since a refresh."""
+        """Returns whether the configuration of a service has changed since the refresh that `record` describes."""
         # Also compare revisions, because the versions alone don't show that a key was created and deleted again.
         changed = max(self._changed.get(name, 0) for name in (SHARED, service))
         return record.versions != self.of(service) or record.revision < changed
@@ -139,7 +142,7 @@ class Refresher:
         self._turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._retry_turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._wakes: dict[tuple[str, str], asyncio.Event] = {}
-        """The events that wake the tasks of the programs, by service and instance."""
+        """Maps `(service, instance id)` to the event that wakes the instance's `_keep_current` task."""
 
     def register(self, background: Background) -> None:
         """Registers the tasks. Every node follows the changes, as it may be the next leader."""
@@ -156,7 +159,7 @@ class Refresher:
                         wake.set()
 
     async def _send(self) -> None:
-        """Runs a task for each program that is registered or has a record."""
+        """Runs `_keep_current` for each instance that asks for refreshes, or whose last refresh is still on record."""
         subscription = self._services.subscribe(EVERY)
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -218,7 +221,10 @@ class Refresher:
         return found if found is not None and PATH in found.metadata else None
 
     async def _refresh(self, service: str, id: str, record: Record, failures: int) -> Record:
-        """Sends one refresh request if the program's configuration is outdated. Returns the program's new record."""
+        """Sends one refresh request if the program's configuration is outdated.
+
+        Returns the record of the program's last refresh, updated with the outcome of this request.
+        """
         instance, versions = self._instance(service, id), self._versions.of(service)
         if instance is None or not self._versions.complete:
             return record

@@ -21,7 +21,10 @@ NO_KEYS = Version(0, 0)
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The last refresh that a program accepted, and the error of a later attempt."""
+    """Describes the last successful request that told a Spring program to reload its configuration (a refresh).
+
+    If a later request has failed, `error` says why.
+    """
 
     url: str = ""
     versions: dict[str, Version] = {}
@@ -30,13 +33,16 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     The shared configuration counts as an application. An application that has no keys is left out.
     """
     revision: int = 0
-    """The revision of the store just before the request."""
+    """The revision of the store just before the refresh request was sent."""
     registration: int = 0
-    """The `mod_revision` of the instance when it was refreshed. 0 means that registering again causes no refresh."""
+    """The `mod_revision` of the instance's registration when it was refreshed.
+
+    If that revision changes, the instance is refreshed again. 0 turns this comparison off.
+    """
     error: str = ""
 
     def covers(self, instance: Instance, versions: Mapping[str, Version]) -> bool:
-        """Returns whether an instance has loaded these versions."""
+        """Returns whether this record shows that `instance` has loaded the configuration versions in `versions`."""
         return (
             not self.error
             and self.url in ("", url_of(instance))
@@ -46,12 +52,12 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def record_key(service: str, id: str) -> bytes:
-    """Returns the key with the record of an instance."""
+    """Returns the key that stores the `Record` of an instance's last refresh."""
     return RECORDS + f"{service}/{id}".encode()
 
 
 def read_record(kv: KeyValue | None) -> Record:
-    """Returns the record in a key, or an empty record if the key is missing or invalid."""
+    """Decodes the value of `kv`. Returns an empty `Record` if `kv` is None or its value is invalid."""
     try:
         return msgspec.json.decode(kv.value[:RECORD_BYTES_MAX], type=Record) if kv else Record()
     except UNREADABLE:

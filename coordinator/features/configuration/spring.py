@@ -24,7 +24,7 @@ from coordinator_common.configuration.keys import prefix_of
 
 PREFIX = "/spring"
 WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"
-"""The media type in which each value comes with its origin. Spring programs ask for it, and accept nothing else."""
+"""The media type of responses that name the source document of each value. Spring programs accept no other type."""
 
 SPLITS_MAX = 8
 """How many of the last dashes in `APPLICATION-PROFILES.yml` are tried as the separator before the profiles."""

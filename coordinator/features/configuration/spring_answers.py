@@ -29,7 +29,10 @@ from coordinator_common.configuration.sources import Documents, Request, Source,
 from coordinator_common.configuration.text import InvalidDocument, decode
 
 COMBINATIONS_MAX = 200
-"""The limit on a request's combinations of application, profile and label. Each one adds sources to the answer."""
+"""The maximum number of combinations of application, profile and label in one request.
+
+Each combination adds property sources to the response.
+"""
 
 _ALLOWED = re.compile(r"(?!.*\.\.)[^#\x00-\x1f\x7f]+")
 
@@ -44,7 +47,7 @@ def _as_in_java(properties: Properties) -> dict[str, Leaf]:
 
 
 def _as_in_json(properties: Properties) -> dict[str, Leaf]:
-    """Returns properties as Spring writes them in JSON, which has no infinite numbers."""
+    """Like `_as_in_java`, but also converts infinity and NaN to strings, because JSON can't represent them."""
     return {
         name: text_of(value) if isinstance(value, float) and not math.isfinite(value) else value
         for name, value in _as_in_java(properties).items()
@@ -85,7 +88,10 @@ class Asked:
 
     @property
     def requests(self) -> list[Request]:
-        """One request for each label. The last label comes first, because it takes precedence. Raises RequestError."""
+        """The configuration look-ups for this path, one for each label. Raises RequestError.
+
+        The last label comes first, because it takes precedence.
+        """
         applications = _checked("name", self.name).replace("(_)", "/").split(",")
         profiles = profiles_in(_checked("profile", self.profiles))
         labels = _checked("label", self.label or DEFAULT_LABEL).replace("(_)", "/").split(",")
@@ -143,7 +149,7 @@ def evidence(entries: Entries, asked: Asked) -> Evidence:
 
 @job
 def environment(entries: Entries, asked: Asked, revision: int, for_spring: bool) -> bytes:
-    """Returns the property sources of a program."""
+    """Returns Spring's `Environment` as JSON, which lists the property sources for the requested configuration."""
     _require_label(entries, asked)
 
     def shown(source: PropertySource) -> dict[str, Any]:
@@ -192,7 +198,10 @@ def merged(entries: Entries, asked: Asked, format: str, resolve: bool) -> bytes:
 
 @job
 def file(entries: Entries, asked: Asked, path: str, raw: bool, resolve: bool) -> bytes:
-    """Returns the content of a plain file. If several files have this path, the highest precedence wins."""
+    """Returns the content of a plain file that is stored with an application's configuration.
+
+    If several applications, profiles or labels have a file at `path`, the file with the highest precedence is used.
+    """
     _require_label(entries, asked)
     content = _find_file(entries, asked, path)
     if raw:
@@ -224,7 +233,7 @@ def _require_label(entries: Entries, asked: Asked) -> None:
 
 
 def _sources(entries: Entries, asked: Asked) -> list[Source]:
-    """Returns the sources of all labels. Raises InvalidDocument."""
+    """Returns the parsed documents that apply to `asked`, for all its labels. Raises InvalidDocument."""
     sources = []
     for request in asked.requests:
         documents = Documents(entries, request)

@@ -1,7 +1,8 @@
 """Turns configuration documents into the property sources that Spring programs receive.
 
-A document can have several *parts*, each with its own activation conditions. Three habits of Spring programs determine
-which sources an answer lists:
+A document can have several *parts*, such as the sections between `---` lines in YAML. Each part can have activation
+conditions, which limit it to certain profiles or cloud platforms. Three behaviours of Spring programs determine which
+sources an answer lists:
 
 - A refresh replaces sources by name, and never removes a source. To clear the values of a deleted document, the answer
   must still list it, as an empty source. So the names of the sources depend only on the request, not on which documents
@@ -52,7 +53,7 @@ class PropertySource:
     name: str
     properties: dict[str, Leaf] = field(default_factory=dict)
     origins: dict[str, str] = field(default_factory=dict)
-    """The title of the document or part that has each property."""
+    """Maps each property name to the title of the document, or part of a document, that defines the property."""
 
     def add(self, name: str, value: Leaf, source: Source) -> None:
         """Adds a property."""
@@ -68,7 +69,7 @@ class _Property(NamedTuple):
 
 
 _ByOwner = dict[Place, list[_Property]]
-"""Properties, grouped by the `_owner` of their documents."""
+"""Properties, grouped by the application, profile and label of their documents; see `_owner`."""
 
 
 def property_sources(
@@ -150,7 +151,7 @@ def _conditional_source(
 
 
 def _owner(place: Place) -> Place:
-    """Returns the application, profile and label of a place."""
+    """Returns `place` without its format, so that documents that differ only in file format are grouped together."""
     return replace(place, format="")
 
 
@@ -184,7 +185,10 @@ def _conditional_values(sources: Sequence[Source], platform: str = "") -> _ByOwn
 def _numbered_keys(
     title: str, parts: Sequence[Source], joined: Sequence[PropertySource]
 ) -> PropertySource:
-    """Returns the properties with flat names such as `codes[1]` that were hidden when the parts were joined."""
+    """Returns the extra source for indexed properties, such as `codes[1]`, that merging `parts` has dropped.
+
+    The module's docstring explains why Spring needs them.
+    """
     found = PropertySource(title)
     seen = {canonical(name) for each in joined for name in each.properties}
     for part in parts:

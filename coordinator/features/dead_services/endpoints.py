@@ -52,7 +52,7 @@ class DeadServiceList(Struct, kw_only=True):
 
 
 class WhichDeadService(Struct, kw_only=True):
-    """Names a dead service."""
+    """The parameter that names the dead service to dismiss."""
 
     service: str
 
@@ -79,7 +79,11 @@ class DeadServiceApi:
         )
 
     async def list_dead_services(self, call: HttpCall) -> DeadServiceList:
-        """Returns the services that are dead or down. Only services that the caller may discover are included."""
+        """Returns the services that are dead or down.
+
+        A dead service has lost all its instances through failures. A service is down if it has critical instances and
+        no healthy instance. Only services that the caller may discover are included.
+        """
         call.node.require_user()
         await catch_up(call)
         catalog, slicer = call.caller.catalog, TimeSlicer(call.node.user)

@@ -1,4 +1,4 @@
-"""Prometheus metrics about the services that are dead or down."""
+"""Prometheus metrics about services that are dead (all instances lost) or down (no healthy instance)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Writes the records of dead services (`catalog/writing/dead_services.py`), and deletes dismissed records."""
+"""Stores a record for each service that has lost all its instances through failures (a dead service).
+
+A record is deleted when an operator dismisses it. See also `catalog/writing/dead_services.py`.
+"""
 
 from __future__ import annotations
 

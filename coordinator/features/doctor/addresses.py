@@ -24,7 +24,10 @@ class AddressProbes:
         self._probes: dict[str, asyncio.Task[str]] = {}
 
     async def failures(self, addresses: Mapping[str, str]) -> dict[str, str]:
-        """Probes the address of each member name, and returns an error message for each name that is unreachable."""
+        """Tries to connect to each member, and returns an error message for each unreachable member.
+
+        Both `addresses` and the result are keyed by member name.
+        """
         probes = {name: self._probe(address) for name, address in addresses.items()}
         return {name: why for name, probe in probes.items() if (why := await asyncio.shield(probe))}
 

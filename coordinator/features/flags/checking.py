@@ -37,7 +37,7 @@ class FlagReview(Review, kw_only=True):
 
 
 def review_flag(name: str, content: bytes) -> FlagReview:
-    """Returns whether a text is a valid definition."""
+    """Validates the JSON definition of a feature flag, and returns the findings."""
     try:
         check_bytes(content)
         flag = read_flag(name, new_definition(name, read_json(decode(content))))

@@ -1,7 +1,7 @@
 """The endpoints for feature flags: list, show, write, change, switch and delete.
 
-The endpoints validate a definition before they write it. Users with the right to a flag's key can also write that key
-directly.
+The endpoints validate a definition before they write it. Users with write permission on the key that stores a flag can
+also write that key directly.
 """
 
 from __future__ import annotations
@@ -361,7 +361,7 @@ class ImportedFlags(Struct, kw_only=True):
         Annotated[
             dict[str, str],
             Meta(
-                description="The flags that the import turned off for some users who had them on. Each has a summary "
+                description="The flags that the import turned off for some users. Maps each flag's name to a summary "
                 "of which users now get which variant."
             ),
         ]
@@ -559,7 +559,7 @@ class FlagApi:
         )
 
     async def switch_off(self, call: HttpCall, query: SwitchOff) -> Reply[WrittenFlag]:
-        """Switches a flag off: everybody gets the off variant, whatever the defaults of the programs are.
+        """Switches a flag off, so that all users get its off variant, regardless of the defaults in programs' code.
 
         The targeting rule and the rollout's percentage are kept, and scheduled steps are removed. The request works
         even if the cluster has reached its space quota.
@@ -641,9 +641,9 @@ class FlagApi:
         return kept
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
-        """Returns why the rollout steps that were just written will be removed again; see `FlagReader.overruled`.
+        """Returns why the rollout schedule that was just written will be stopped again; see `FlagReader.overruled`.
 
-        Returns an empty string if the steps stay, or if the caller may not read the flag's earlier versions.
+        Returns an empty string if the schedule will run, or if the caller may not read the flag's earlier versions.
         """
         try:
             _may_read(call.node, query)
@@ -661,7 +661,7 @@ class FlagApi:
     ) -> MetricsReply:
         """Compares metrics, such as `{"errors": 0.02}`, with the gates (limits) of a flag's rollout.
 
-        If a metric crosses a gate, the rollout is stopped.
+        If a metric violates its limit, the rollout is stopped.
         """
         await call.read()
         for _ in range(ATTEMPTS_MAX):
@@ -770,8 +770,8 @@ class FlagApi:
                 for put, kv in zip(puts, before.values(), strict=True)
                 if _readable(call, put.key)
             ]
-            # Check only the size of the puts. They may fill at most half of a message between members, and the
-            # comparisons are smaller than the puts, so both fit.
+            # The transaction must fit into one message between members. It is enough to check the puts: they may fill
+            # at most half of a message, and the comparisons are smaller than the puts.
             check_size(call.node.limits, (), puts)
             txn = Txn(tuple(unchanged), tuple(keeping_session(call.node, put) for put in puts))
             if (revision := await run(call.node, txn)) is not None:
@@ -789,7 +789,7 @@ class FlagApi:
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
-        """Raises RequestError if creating these keys would exceed `flags_max` or the caller's fair share."""
+        """Raises RequestError if creating these keys would exceed `flags_max` or the caller's share of it."""
         state, most = self._node.state, self._settings.flags_max
 
         def count(low: bytes, high: bytes | None) -> int:
@@ -800,8 +800,8 @@ class FlagApi:
             return found.count
 
         def held() -> int:
-            # Every flag that the user may write counts towards the user's fair share. A flag's last author would not
-            # show whose flag it is, because the nodes also write flags when they advance rollouts.
+            # Every flag that the user may write counts towards the user's fair share. Counting flags by their last
+            # author would not work, because the nodes also write flags when they advance rollouts.
             return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
 
         new = 0

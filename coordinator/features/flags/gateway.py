@@ -1,4 +1,4 @@
-"""Serves feature flags: their endpoints and OFREP, and the background work for rollouts."""
+"""Sets up the HTTP endpoints for feature flags, OpenFeature's remote evaluation (OFREP), and the rollout tasks."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def setup(host: Host) -> None:
 
 
 def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
-    """Registers the endpoints, and returns their cache of flags and the recorder of their evaluations."""
+    """Registers the endpoints. Returns the cache of flags, and the object that records when flags are evaluated."""
     own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
     reader, use = FlagReader(node), UseRecorder(node)
     use.register(host)

@@ -68,7 +68,7 @@ EVENTS = f"{ROOT}/events"
 READ_S = 0.5
 """How long an evaluation waits for a linearizable read, before it falls back to this node's own state."""
 TICKET_S = 3600
-"""A ticket, which authenticates a client's event stream, is valid for between once and twice this time."""
+"""The minimum lifetime of a ticket, the credential in the URL of an event stream. The maximum is twice this."""
 INACTIVITY_S = 120
 """Clients are told to close their event stream once their web page has been in the background for this long."""
 
@@ -81,10 +81,10 @@ PREFLIGHT_S = 7200
 
 
 class Request(Struct):
-    """The body of a request."""
+    """The body of a request to evaluate flags."""
 
     context: dict[str, Any] = {}
-    """The user and its attributes."""
+    """OpenFeature's evaluation context: the id and attributes of the end user for whom flags are evaluated."""
 
 
 class Success(Struct, kw_only=True):
@@ -113,7 +113,7 @@ class Place(Struct, kw_only=True):
 
 
 class EventStream(Struct, kw_only=True):
-    """A stream that says when the flags have changed."""
+    """Tells a client where to subscribe to the server-sent events that announce changes of flags."""
 
     type: str = "sse"
     endpoint: Place
@@ -267,7 +267,7 @@ class OfrepGateway:
         return user_id(user), context
 
     async def _catch_up(self, call: HttpCall, seen: str = "") -> None:
-        """Waits until this node has all committed changes, so that a user who changes nodes sees no old value.
+        """Waits until this node has all committed changes, so that a client coming from another node sees no old value.
 
         If the cluster has no majority, the method returns without an error, because an old value is better than no
         value. `seen` is the revision in the last event that the client received.
@@ -382,7 +382,7 @@ class _Failed(Exception):
 
 
 def _describe(name: str, found: Evaluation) -> Success | Failure:
-    """Returns the document for an evaluation."""
+    """Converts the result of evaluating a flag to OFREP's response format."""
     if found.error is not None:
         return Failure(key=name, errorCode=found.error, errorDetails=found.message)
     value = msgspec.Raw(found.value.content) if isinstance(found.value, Document) else found.value
