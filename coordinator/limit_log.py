@@ -14,7 +14,7 @@ import structlog
 
 PERIOD_S = 10.0
 LINES_MAX = 10
-"""The maximum number of lines per setting and period.
+"""The maximum number of log lines about the same limit setting within `PERIOD_S` seconds.
 
 The same line is logged only once per client and period. The next line that is logged says how many were suppressed.
 """
@@ -33,7 +33,7 @@ class Excess(NamedTuple):
 
 
 class Link(Protocol):
-    """A transport, or a request of aiohttp."""
+    """An object that knows a client's address: an asyncio transport or an aiohttp request."""
 
     def get_extra_info(self, name: str, /) -> Any: ...
 
@@ -62,7 +62,7 @@ def report_refused_handshake(client: str, reason: str) -> None:
 
 
 def _report(event: str, group: str, client: str, what: str, fields: dict[str, Any]) -> None:
-    """Logs a line, unless it repeats a line of this period, or its `group` has reached `LINES_MAX`."""
+    """Logs a line, unless it was already logged in this rate-limit period, or `group` has used its `LINES_MAX`."""
     now, line = time.monotonic(), (client, what)
     period = _periods.setdefault(group, _Period(now))
     if now - period.began >= PERIOD_S:

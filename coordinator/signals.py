@@ -21,7 +21,7 @@ _reload_requested = False
 
 
 def prepare(arguments: Sequence[str]) -> None:
-    """Installs the handlers for a command line, for the rest of the process's life. Idempotent."""
+    """Permanently installs the signal handlers that the subcommand in `arguments` needs. Idempotent."""
     for number in _UNUSED:
         if signal.getsignal(number) is signal.SIG_DFL:
             # Install a handler that does nothing instead of SIG_IGN, which the scripts that an agent runs would

@@ -35,7 +35,7 @@ class Body:
         self.add(*pieces)
 
     def add(self, *pieces: bytes) -> None:
-        """Appends pieces."""
+        """Appends byte strings to the body."""
         size_bytes = sum(map(len, pieces))
         self._last += pieces
         self._last_size_bytes += size_bytes
@@ -44,7 +44,7 @@ class Body:
             self.end_part()
 
     def end_part(self) -> None:
-        """Completes the current part.
+        """Groups the pieces that were added since the last part into a new part, which is sent in one write.
 
         Call this after the last piece; otherwise the pieces of the last part are joined again for each client.
         """

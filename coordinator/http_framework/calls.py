@@ -14,7 +14,7 @@ from coordinator.work.workers import Workers
 
 
 def allows_stale(request: web.Request) -> bool:
-    """Returns whether a stale node may reply with its last known state instead of an error."""
+    """Returns whether the client accepts possibly outdated data, instead of an error, from a stale node."""
     return request.headers.get(STALE) == "allow"
 
 
@@ -27,7 +27,7 @@ class HttpCall:
         self.request = request
         self.caller = caller
         self.node = caller.node
-        """The node, limited to the caller's rights."""
+        """The interface to this node, which allows only what the caller has the rights for."""
         self.logins = logins
         self.workers = workers
         self._site = site
@@ -46,7 +46,7 @@ class HttpCall:
     def waiting(
         self, *, for_state: bool = True, stale_wait: StaleWait | None = None
     ) -> AbstractContextManager[None]:
-        """Returns the context in which a response waits for events; see `Site.waiting`."""
+        """Returns a context manager to enter while a long poll or a stream waits for events; see `Site.waiting`."""
         return self._site.waiting(self.caller, for_state=for_state, stale_wait=stale_wait)
 
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:

@@ -20,11 +20,11 @@ DisplayNames = Annotated[
 
 
 async def display_names(call: HttpCall, services: Iterable[str]) -> dict[str, str] | UnsetType:
-    """Returns the reply field `display_names` for these portable service names, or UNSET if it would be empty."""
+    """Returns the reply field `display_names` for these normalised service names, or UNSET if it would be empty."""
     return await listing.display_names(call.caller.catalog, call.node.user, services) or UNSET
 
 
 async def catch_up(call: HttpCall, *, local: bool = False) -> None:
-    """Waits as `HttpCall.read` does, and then until the catalog has caught up with the state."""
+    """Waits until a read is linearizable, as `HttpCall.read` does, and the catalog reflects all applied writes."""
     await call.read(local=local)
     await listing.catch_up(call.node, call.caller.catalog, call.deadline_s(), local=True)

@@ -33,7 +33,7 @@ _TAG = re.compile(
 
 
 def etag_of(*facts: object) -> str:
-    """Returns an entity tag that changes whenever one of the facts does."""
+    """Returns an entity tag that changes whenever one of the arguments changes."""
     return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=12).hexdigest()
 
 
@@ -63,7 +63,7 @@ class Tags:
 
 
 def parse_tags(name: str, lines: Sequence[str]) -> Tags | None:
-    """Returns the tags in the lines of a header, or None if the header is missing. Raises RequestError."""
+    """Parses the entity tags in all values of a header. Returns None if it is missing. Raises RequestError."""
     if not lines:
         return None
     text = ",".join(lines)
@@ -80,7 +80,7 @@ def parse_tags(name: str, lines: Sequence[str]) -> Tags | None:
 
 @dataclass(frozen=True)
 class Conditions:
-    """The conditions of a request."""
+    """The parsed `If-Match` and `If-None-Match` headers of a request."""
 
     match: Tags | None
     none_match: Tags | None
@@ -125,7 +125,10 @@ class Conditions:
         return self.none_match is not None and self.none_match.match(revision, weakly=True)
 
     def known_within(self, first: int, last: int) -> bool:
-        """Like `known`, for a value that was the same at all revisions from `first` to `last`."""
+        """Returns whether `If-None-Match` names any revision from `first` to `last`.
+
+        Use this for a value that was the same at all of those revisions.
+        """
         tags = self.none_match
         named = () if tags is None else (*tags.strong, *tags.weak)
         numbers = (int(tag) for tag in named if tag.isascii() and tag.isdigit() and len(tag) < 19)

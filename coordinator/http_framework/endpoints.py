@@ -44,7 +44,7 @@ _FAULT = re.compile(r"(.*?)(?: - at `\$\.?(.*)`)?", re.DOTALL)
 
 @dataclass(frozen=True)
 class Reply(Generic[DocumentT]):
-    """A JSON document with a status or headers of its own."""
+    """A handler's result: a JSON document together with the HTTP status and headers to send."""
 
     document: DocumentT
     status: int = 200
@@ -75,7 +75,7 @@ class Endpoint:
     media_types: tuple[str, ...] = ("application/octet-stream",)
     """The media types of a response or a request body that is not a JSON document."""
     headers: tuple[str, ...] = ()
-    """The request headers that the endpoint's description lists."""
+    """The request headers that the OpenAPI description lists for the endpoint."""
     statuses: tuple[int, ...] = (200,)
     """The status codes that the OpenAPI description lists for the endpoint, besides the generic error reply."""
     pattern: re.Pattern[str] = field(init=False)
@@ -84,7 +84,7 @@ class Endpoint:
     body: Any = field(init=False)
     """The type of the JSON request body. It is `bytes` for a raw body, and None if the endpoint takes no body."""
     replies: tuple[Any, ...] = field(init=False)
-    """The types of the JSON documents that the handler returns. `StreamResponse` stands for other content."""
+    """The types of the JSON documents that the handler returns. `StreamResponse` means a non-JSON reply."""
 
     def __post_init__(self) -> None:
         hints = get_type_hints(self.handler, include_extras=True)
@@ -112,7 +112,7 @@ def _replies_in(hint: Any) -> tuple[Any, ...]:
 
 
 def read_query(kind: type[msgspec.Struct], path: dict[str, str], text: str) -> Any:
-    """Returns the parameters in a path, and those after `?`. Raises RequestError."""
+    """Parses a URL's path variables and its query string `text` into the struct `kind`. Raises RequestError."""
     given = {name: _unquote(name, value) for name, value in path.items()}
     for part in text.split("&") if text else ():
         name, _, value = part.partition("=")

@@ -52,7 +52,7 @@ class Problem(msgspec.Struct, kw_only=True):
 
 
 def problem_of(error: RequestError) -> Problem:
-    """Returns the document for an error."""
+    """Returns the JSON body of the HTTP response that reports an error."""
     return Problem(
         error=error.message, code=error.status.name, reason=error.reason, details=error.details
     )

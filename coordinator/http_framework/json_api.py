@@ -64,7 +64,7 @@ class JsonApi:
         self.site.open_route("*", PREFIX + r"{path:(?:/[\s\S]*)?}", self._answer)
 
     def add(self, endpoints: Iterable[Endpoint]) -> None:
-        """Serves further endpoints, and includes them in the description of the API."""
+        """Registers endpoints, and includes them in the API's OpenAPI description."""
         self._offered += endpoints
         self._endpoints = (*self._offered, Description(self._offered).endpoint)
 

@@ -142,7 +142,7 @@ def _written(revision: int, *, created: bool, left: int = 0) -> Reply[Written]:
 
 
 async def _write(call: HttpCall, op: Put | DeleteRange | Txn) -> tuple[int, Result]:
-    """Returns the revision and the result of a write. Raises RequestError."""
+    """Commits a write through Raft, and returns its revision and result. Raises RequestError."""
     outcome = await call.node.propose(Write(op), call.deadline_s())
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)

@@ -35,7 +35,7 @@ ATTEMPTS_MAX = 10
 
 
 OPERATION_OVERHEAD_BYTES = 100
-"""The approximate size of one operation in a command, excluding its key and value."""
+"""The approximate size of one operation in a Raft log entry, excluding its key and value."""
 
 
 def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValue, ...]:
@@ -50,7 +50,7 @@ def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValu
 
 
 def nothing_new(selector: Selector, revision: int) -> Compare:
-    """Returns the condition that no key was written after a revision."""
+    """Returns a transaction condition that holds if none of the selected keys was written after `revision`."""
     return Compare(selector, Operator.LESS_OR_EQUAL, Target.MOD_REVISION, revision)
 
 
@@ -100,7 +100,10 @@ async def run(node: UserNode, txn: Txn) -> int | None:
 
 
 def keeping_session(node: UserNode, op: OpT) -> OpT:
-    """Adjusts a put so that an existing key stays in its session, if the user may read the key."""
+    """Adjusts a put so that it does not detach an existing key from the session that owns the key.
+
+    The put is left unchanged if the user may not read the key.
+    """
     if isinstance(op, Put) and not op.session:
         readable = node.rights.missing(Range(Selector(op.key))) is None
         if readable and (kv := node.state.get(op.key)) is not None and kv.session:

@@ -31,7 +31,7 @@ _HEADERS = {
 }
 _STATUSES = {
     200: "Success.",
-    201: "Something was created.",
+    201: "The resource was created.",
     304: "The client's copy is still current.",
     409: "The request succeeded only in part.",
 }
@@ -80,7 +80,8 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
         "info": {
             "title": "Coordinator",
             "version": __version__,
-            "description": "Keys, changes and services of a cluster. Every node serves this API.",
+            "description": "Access to a cluster's keys, their change history, and its service catalog. Every node "
+            "serves this API.",
         },
         "paths": paths,
         "components": {

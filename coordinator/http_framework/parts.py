@@ -84,7 +84,7 @@ async def send_part(call: Asked, response: web.StreamResponse, part: bytes) -> N
 
 
 def _is_empty(transport: asyncio.Transport) -> bool:
-    """Returns whether the client has been sent all that was written so far."""
+    """Returns whether the transport's write buffer is known to be empty."""
     try:
         return transport.get_write_buffer_size() == 0
     except NotImplementedError:

@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 NAMES_MAX = 8
-"""The maximum number of names in a path that `line_of` searches for."""
+"""The maximum nesting depth of a field that `line_of` searches for."""
 
 
 class Review(Struct, kw_only=True):
@@ -42,7 +42,9 @@ class Review(Struct, kw_only=True):
 
 
 def line_of(content: bytes, names: Sequence[str]) -> int | UnsetType:
-    """Searches a document for a path such as `server`, `port`, and returns the line of the last name that is found.
+    """Returns the line number of a nested field in a document or, failing that, of its closest parent that is found.
+
+    `names` is the path to the field, such as `["server", "port"]`.
 
     The parsers don't record the positions of values, so this text search is used to find the line of an invalid value.
     It works for JSON, YAML, TOML and properties files.

@@ -68,7 +68,7 @@ def ping(id: int | None = None) -> bytes:
 def progress(revision: int | None = None) -> bytes:
     """Returns the event `progress`, which unlike a ping is visible to a web page's script.
 
-    A watch passes the revision up to which it has sent all changes.
+    For a watch, `revision` is the revision up to which all changes have been sent.
     """
     return event("progress", {} if revision is None else {"revision": revision}, revision)
 

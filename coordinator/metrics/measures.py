@@ -1,4 +1,4 @@
-"""The counters and histograms that a running node keeps for `/metrics`. The parts that do the work update them.
+"""The counters and histograms that a running node keeps for `/metrics`. Each component updates its own.
 
 An observation takes a fraction of a microsecond, so it may be made for each write. Values that can be read on demand,
 such as the number of keys, are not kept here.
@@ -59,7 +59,10 @@ class BackupStatus:
 
 @dataclass(frozen=True)
 class LargeRange:
-    """Keys that clients of etcd read or delete in one call. `ExamineResponse` in cluster.proto describes the fields."""
+    """A key range that etcd clients read or delete in one call, and that is close to a size limit.
+
+    `ExamineResponse` in cluster.proto describes the fields.
+    """
 
     start: str
     deleted: bool
@@ -70,7 +73,10 @@ class LargeRange:
 
 @dataclass(frozen=True)
 class SkippedKey:
-    """A registry key that has no effect on the catalog. `ExamineResponse` in cluster.proto describes the fields."""
+    """A key that a client wrote to register a service, but that the service catalog ignores.
+
+    `ExamineResponse` in cluster.proto describes the fields.
+    """
 
     key: str
     reason: str
@@ -82,7 +88,7 @@ POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change
 
 @dataclass(frozen=True)
 class PostponedSessions:
-    """The sessions whose expiry is postponed for one reason."""
+    """A group of overdue sessions whose expiry the leader is postponing, all for the same reason."""
 
     cause: str
     """One of `POSTPONEMENT_CAUSES`."""
@@ -168,13 +174,13 @@ class Measures:
         self.postponements: Callable[[], Sequence[PostponedSessions]] = tuple
         """Returns the reasons why this member, as leader, is postponing the expiry of overdue sessions."""
         self.subscriptions = 0
-        """Subscriptions to channels and patterns on this member."""
+        """The number of pub/sub subscriptions on this member, by channel name or by pattern."""
         self.messages_published = 0
         """Messages that clients of this member published to channels."""
         self.messages_delivered = 0
         """How often a message was delivered to a subscriber of this member."""
         self.messages_dropped = 0
-        """Messages that another member missed, because that member was too slow."""
+        """The number of channel messages that were not forwarded to another member, because it was too slow."""
         self.subscribers_cut_off = 0
         """Subscribers of channels that were cut off because they read too slowly."""
         self.loop_stalls = 0
@@ -194,7 +200,7 @@ class Measures:
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
         """Returns the key ranges that etcd clients read or delete in one call and that are close to a size limit."""
         self.skipped_keys: Callable[[], Sequence[SkippedKey]] = tuple
-        """Returns the first few keys of service registries that the catalog ignores."""
+        """Returns the first few service registration keys that the service catalog ignores."""
         self.settings: dict[str, str] = {}
         """The values of the settings that must be the same on all members."""
         self.backups: BackupStatus | None = None

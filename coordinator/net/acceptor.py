@@ -26,7 +26,7 @@ accepted. A flood of new connections thus stays in the kernel's accept queue, wh
 handshakes that have begun can finish.
 """
 STANDING_S = 1.0
-"""Load shedding begins when the accept queue has not been empty for this long, and a waiting client has given up."""
+"""Load shedding begins when the accept queue has not been empty for this long, and a queued client has disconnected."""
 WAIT_S_MAX = 0.1
 """While shedding load, connections that have waited longer than this are refused, until the queue is empty."""
 REFUSED_PER_TURN = 256
@@ -50,7 +50,7 @@ log = structlog.get_logger()
 
 
 class Accepted(Protocol):
-    """The protocol of a connection that is counted before its handshake; an `asyncio.Protocol`."""
+    """An `asyncio.Protocol` whose connection counts towards the connection limit even before its TLS handshake."""
 
     @property
     def connected(self) -> bool:
@@ -91,9 +91,9 @@ class Acceptor:
         `backlog` is the length of the socket's queue. `timeout_s` applies to the first byte of a TLS handshake, and
         again to the rest of the handshake. With `http2`, the handshake offers HTTP/2.
 
-        For a connection beyond the limit, `full` is logged, and `refusal` is sent unless TLS is used. `try_again` takes
-        the input of a connection that has waited for too long, and returns the reply, which defaults to `refusal`.
-        `busy` returns whether requests of accepted connections are waiting.
+        For a connection beyond the limit, the exceeded limit `full` is logged, and the reply `refusal` is sent unless
+        TLS is used. `try_again` takes the input of a connection that has waited for too long, and returns the reply,
+        which defaults to `refusal`. `busy` returns whether requests of accepted connections are waiting.
         """
         self._busy = busy
         self._scheduler = current_scheduler()
@@ -247,7 +247,10 @@ class Acceptor:
         return transport
 
     async def _await_turn(self, accepted: socket.socket, first: bool) -> None:
-        """Waits until there is time for a step of a handshake. Raises OSError if the client left before it began."""
+        """Waits until the scheduler allows the next step of a TLS handshake.
+
+        Raises OSError if the client disconnected before the first step.
+        """
         if self.waiting_handshakes or not self._scheduler.has_time():
             self.waiting_handshakes += 1
             try:

@@ -28,7 +28,7 @@ ALPN = ("h2", ALPN_HTTP1)
 REVOCATION_CHECK_S = 1.0
 """How often the certificate files are checked for changes."""
 CONNECTIONS_REMEMBERED_MAX = 65_536
-"""The maximum number of connections to grpcio's server that are remembered as already checked.
+"""How many connections to grpcio's server are remembered as having passed the certificate check.
 
 A limit is needed because that server does not report when a connection ends.
 """

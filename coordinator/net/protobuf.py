@@ -32,12 +32,12 @@ def varint(number: int) -> bytes:
 
 
 def varint_field(number: int, value: int) -> bytes:
-    """Returns an unsigned field of a message."""
+    """Encodes a protobuf field that holds an unsigned integer. `number` is the field number."""
     return (_ONE_BYTE[number << 3] if number < 16 else varint(number << 3)) + varint(value)
 
 
 def field(number: int, content: bytes) -> bytes:
-    """Returns a field that holds bytes or a message."""
+    """Encodes a protobuf field that holds bytes or a message."""
     tag, length = number << 3 | _LENGTH_DELIMITED, len(content)
     return (_pack_two(tag, length) if tag | length < 0x80 else field_head(number, length)) + content
 
@@ -49,7 +49,7 @@ def field_head(number: int, length: int) -> bytes:
 
 
 def packed_field(number: int, values: Iterable[int]) -> bytes:
-    """Returns a repeated field of unsigned numbers."""
+    """Encodes a packed repeated field of unsigned integers."""
     return field(number, b"".join(map(varint, values)))
 
 

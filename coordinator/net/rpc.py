@@ -77,7 +77,7 @@ class Stream(Call, Protocol[RequestT, ResponseT]):
 
 
 class DrainingStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
-    """A stream whose handler ends it by itself, for instance soon after the server has begun to stop."""
+    """A stream that the server does not cancel when it begins to stop, so that the handler can end it gracefully."""
 
     async def stopping(self) -> RequestError:
         """Waits until the stream must end soon; returns the error with which to end it."""
@@ -127,12 +127,12 @@ class SplitMethod:
     """
 
     begin: Callable[[Any, Any], Awaitable[Any]]
-    """Takes the call and its request. Returns an awaitable, whose result takes little memory.
+    """Starts the work, given the call and its request. It returns an awaitable, whose result should be small.
 
     If the awaitable is a future, it is cancelled when the call ends early.
     """
     finish: Callable[[Any], Message | LargeReply | Awaitable[Message | LargeReply]] = _identity
-    """Takes the result of the awaitable. Returns the reply, which may be large."""
+    """Builds the reply, which may be large, from the awaited result of `begin`."""
     ended: Callable[[BaseException | None], BaseException | None] = _identity
     """Called once when a call has ended, with its error or None. Returns the error to send to the client."""
 
@@ -150,7 +150,7 @@ class SplitMethod:
 
 
 async def complete_reply(reply: Message | LargeReply | Awaitable[Message | LargeReply]) -> Message:
-    """Returns the message for a result of `SplitMethod.finish`."""
+    """Turns a result of `SplitMethod.finish` into the reply message, by awaiting or building it if needed."""
     made = await reply if inspect.isawaitable(reply) else reply
     return await made.make() if isinstance(made, LargeReply) else made
 
@@ -239,7 +239,7 @@ class Bidi:
     checks_staleness: bool = False
     """Whether the handler itself deals with stale data. Other streams are ended when the member becomes stale."""
     urgent: bool = False
-    """Whether a call begins at once, however busy the member is. Keep-alives need this."""
+    """Whether a call begins at once, however busy the member is. Session keep-alives need this."""
     watches: bool = False
     """Whether a call is a watch or a subscription. Such calls have their own queue, so they delay no other calls."""
     renews_token: bool = False

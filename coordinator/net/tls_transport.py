@@ -67,7 +67,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._certificate: object = None
         self._paused = False
         self._ended = False
-        """Whether the client has ended its output."""
+        """Whether the client has closed its sending side of the connection."""
         self._close_timer: asyncio.TimerHandle | None = None
 
     async def shake_hands(
@@ -75,8 +75,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     ) -> None:
         """Does the handshake. Raises OSError.
 
-        `before_step` is awaited before each computation. Its argument is True if nothing has been sent to the client
-        yet.
+        `before_step` is awaited before each step of the handshake. Its argument is True if nothing has been sent to the
+        client yet.
         """
         loop, answered, complete = asyncio.get_running_loop(), False, False
         while not complete:
@@ -103,7 +103,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _continue_handshake(self, data: bytes) -> bool:
-        """Returns whether the handshake is complete. Any further input then waits in the buffer."""
+        """Feeds `data` to the handshake, and returns whether the handshake is complete. Surplus data is buffered."""
         while data:
             piece, data = data[:HANDSHAKE_PIECE_BYTES], data[HANDSHAKE_PIECE_BYTES:]
             self._incoming.write(piece)
@@ -213,7 +213,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._tcp.write(b"".join(records))
 
     def close(self) -> None:
-        """Ends the output, and discards input until the client closes the connection.
+        """Sends TLS's `close_notify` alert, and discards input until the client closes the connection.
 
         Closing at once could cause a TCP reset, which could make the client lose the last output.
         """

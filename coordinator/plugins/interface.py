@@ -88,7 +88,7 @@ class User(Protocol):
 
     @property
     def catalog(self) -> UserCatalog:
-        """The services that the user may see."""
+        """The service catalog, limited to the services that the user may see."""
         ...
 
 
@@ -195,8 +195,8 @@ class Site(Protocol):
     ) -> Caller:
         """Returns the client of a request, identified by its token, password or certificate.
 
-        Raises RequestError if these credentials are not valid, if the request lacks TLS where TLS is required, or if a
-        page of another site may have made a browser send the request.
+        Raises RequestError if these credentials are not valid, if the request lacks TLS where TLS is required, or if
+        the request may be a cross-site request forgery (CSRF).
 
         Set `reads` if the request changes nothing, whatever its method is; any web page may then send it. `user` is for
         gateways with their own kind of credentials. It returns the user of those credentials or raises RequestError,
@@ -273,7 +273,7 @@ class Host(Background, Protocol):
 
     @property
     def node(self) -> UserNode:
-        """The node without any user's rights, for facts that everybody may know: limits, members, the revision."""
+        """Unprivileged access to the node, for public facts such as its limits, the members and the revision."""
         ...
 
     @property
@@ -307,7 +307,7 @@ class Host(Background, Protocol):
         ...
 
     def acting_as(self, user: str) -> User:
-        """Returns a user's access to this member, for work that no client has asked for.
+        """Returns access to this member with the rights of `user`, for background work outside a client's request.
 
         The user `SYSTEM` may do everything.
         """
@@ -336,8 +336,8 @@ class Host(Background, Protocol):
         finish requests.
 
         A stale member closes new connections at once, and existing connections when its stale wait is over. With
-        `last_state`, the member closes connections only if it is behind. The protocol must then mark or withhold the
-        data that it reads while the member is stale.
+        `last_state`, the member closes connections only if it is behind. While the member is stale, the protocol must
+        then either mark its replies as stale or send no data.
 
         The protocol's reads are linearizable, because it gets a client's bytes only after a majority has confirmed that
         the state is current. With `last_state` or `own_reads`, the protocol gets the bytes at once, and must call

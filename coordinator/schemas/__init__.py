@@ -1,1 +1,1 @@
-"""Validates the documents in writes against their schemas, before the writes enter the log."""
+"""Validates configuration documents against their schemas, before the writes enter the Raft log."""

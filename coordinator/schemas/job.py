@@ -5,7 +5,7 @@ from __future__ import annotations
 
 def fault_of(key: bytes, document: bytes | None, schema: bytes) -> str:
     """Returns why a document violates its schema, or an empty string if it is valid. See `checks.check`."""
-    # Imported here, because the node's own process does not need the library, which takes much memory.
+    # Imported here, because the node's own process does not need the validation library, which takes much memory.
     from coordinator_common.configuration.schemas.checks import Unfit, check
 
     try:

@@ -12,7 +12,7 @@ from coordinator.state.schemas import DOCUMENTS, NEXT, SCHEMAS, Get, pairs_in, s
 from coordinator.work.workers import TOO_MUCH_WORK, Workers
 
 CHECK_S = 2.0
-"""How much CPU time one check may take."""
+"""How much CPU time the validation of one document may take."""
 
 
 class Prover:
@@ -22,7 +22,9 @@ class Prover:
         self._workers = workers
 
     async def prove(self, write: Write, get: Get, rights: Rights) -> Write:
-        """Returns a write with proofs for all documents in it that fit their schemas.
+        """Validates the documents in a write, and returns the write with a proof for each valid document.
+
+        A proof tells the state machine that a document was validated against its schema.
 
         `get` looks up a key, and `rights` are the permissions of the write's author. Raises RequestError if the write
         can't be applied because a document violates its schema.

@@ -21,7 +21,7 @@ def agreed_settings(settings: Settings) -> dict[str, str]:
     found = {}
     for section in settings.sections:
         for each in declared(type(section)):
-            # Eureka's API is also served on the client port.
+            # Always include `eureka_probes`: even without its own address, Eureka's API is served on the client port.
             if each.name in AGREED and (is_served(section) or each.name == "eureka_probes"):
                 value = getattr(section, each.name)
                 found[each.full_name] = str(value).lower() if type(value) is bool else str(value)

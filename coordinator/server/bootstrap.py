@@ -75,7 +75,10 @@ def cluster_key(token: str, names: tuple[str, ...]) -> int:
 
 
 async def await_own_names(settings: Settings) -> None:
-    """Waits until the hosts that this node listens on resolve. Raises NotYet after `resolve_ms`, or ConfigError."""
+    """Waits until the host names in this node's listen addresses can be resolved.
+
+    Raises NotYet if that takes longer than `resolve_ms`. May also raise ConfigError.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + settings.timing.resolve_ms / 1_000
     for section in settings.sections:
@@ -120,7 +123,7 @@ def first_members(settings: Settings) -> InitialCluster:
 
 
 def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster:
-    """Returns the initial cluster of a used data folder. Raises ConfigError if the settings don't fit it."""
+    """Returns the initial cluster that the data folder records. Raises ConfigError if the settings contradict it."""
     folder = settings.data_dir
     if identity.name != settings.name:
         raise ConfigError(
@@ -164,7 +167,7 @@ def warn_if_stale(settings: Settings, members: Iterable[Peer]) -> None:
 
 
 async def join(settings: Settings) -> InitialCluster:
-    """Joins a running cluster to which this node was added, and returns its description. Raises ConfigError."""
+    """Joins a running cluster to which this node was added, and describes that cluster. Raises ConfigError."""
     if not settings.join and set(settings.join_addresses) == {settings.client_address}:
         raise ConfigError(
             "rejoin: the other members in cluster run on this host, so their client ports are not known; name their "

@@ -58,7 +58,7 @@ class Client:
         address = extra_info("peername")
         self.peer, self.port = address[:2] if isinstance(address, tuple) else ("", 0)
         self._node: UserNode | None = None
-        """The node as the client's user sees it, or None if the client is not identified yet or was refused."""
+        """Access to the node with the client's rights, or None if the client is not identified yet or was refused."""
         self._claimed = False
         """Whether the client sent a password while authentication was off, so that the password was not checked."""
         self.known = False
@@ -66,7 +66,7 @@ class Client:
         """Whether the client of an HTTP request has asked for stale data."""
         self._opened = Opened()
         self._opened_as = ""
-        """The name of the last user as whom the client was identified."""
+        """The user name that the client had when it was last identified."""
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -97,7 +97,10 @@ class Client:
         self.user_of(self)
 
     def token_left_user(self) -> bool:
-        """Returns whether the token moved to another user, or its user was deleted, since the client was identified."""
+        """Returns whether the client's token has stopped belonging to the user that the client was identified as.
+
+        That happens if the token now belongs to another user, or if the user was deleted.
+        """
         node = self._node
         if node is None or not (self._token and node.user and node.state.accounts.enabled):
             return False

@@ -13,7 +13,8 @@ from coordinator.errors import RequestError
 class Confirming(asyncio.Protocol):
     """Holds back a client's bytes until this member has applied everything that was committed when they arrived.
 
-    So the state is current for each request in those bytes. If no majority confirms the state, the connection ends.
+    Each request in those bytes thus sees up-to-date data. If no majority of members confirms that this member is up to
+    date, the connection is closed.
     """
 
     def __init__(self, protocol: asyncio.Protocol, node: UserNode) -> None:

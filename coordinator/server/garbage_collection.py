@@ -20,13 +20,16 @@ import gc
 import math
 
 KEYS_MIN = 50_000
-"""The minimum number of keys of a large state. With fewer keys, collections take too little time to matter."""
+"""The state counts as large from this number of keys on. With fewer keys, collections are quick enough."""
 NEW_WATCHES_MIN = 500
 """The number of new watches after which objects are frozen again."""
 SURVIVORS_MIN = 20_000
-"""The number of surviving objects of any kind that triggers a freeze. Collecting this many takes about 15 ms."""
+"""Objects are frozen when this many unfrozen objects have survived garbage collections.
+
+Collecting this many takes about 15 ms.
+"""
 SURVIVORS_PER_KEY_MAX = 5
-"""The maximum total number of objects, per key of the state, that are frozen because of `SURVIVORS_MIN`."""
+"""Caps the objects that are frozen because of `SURVIVORS_MIN`, at this many times the number of stored keys."""
 GROWTH_MAX = 1.25
 """The factor by which the number of frozen objects may grow before they are unfrozen and collected.
 

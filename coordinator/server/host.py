@@ -241,7 +241,7 @@ class NodeHost:
         return self._declarations[name]
 
     def _address(self, name: str) -> tuple[str, bool]:
-        """Returns the value of an address setting, and whether its server must use the TLS settings for clients.
+        """Returns the value of an address setting, and whether the node's client TLS settings apply to that address.
 
         Only settings declared with `address()` are accepted, because only those are checked at startup for being
         exposed without protection.
@@ -281,7 +281,7 @@ class NodeHost:
         return [*self._tcp.values(), *self._udp.values()]
 
     def bind(self) -> None:
-        """Binds all addresses; connections wait until they are served. Raises ConfigError."""
+        """Binds all addresses, but does not accept connections yet. Raises ConfigError."""
         for port in self._ports():
             port.bind()
 
@@ -349,7 +349,7 @@ class NodeHost:
 
     def _close_revoked(self, encryption: Encryption) -> None:
         """Closes connections whose certificate was revoked."""
-        # The gRPC server passes HTTP/1 connections on to the listener.
+        # Check the HTTP listener too, because it holds the HTTP/1 connections that the gRPC server handed over.
         servers: list[HttpListener | TcpPort] = [self.listener, *self._tcp.values()]
         for server in servers:
             for transport in filter(encryption.refuses, server.transports()):

@@ -64,7 +64,7 @@ def fit_open_files(settings: Settings) -> Settings:
 
 
 def _connection_limits(section: Section) -> dict[str, int]:
-    """Returns a section's limits that need file descriptors, or no limits if its gateway listens on no address."""
+    """Returns the connection limits in a settings section, or none if its gateway listens on no address."""
     limits = (each.name for each in declared(type(section)) if each.descriptors)
     return {name: getattr(section, name) for name in limits} if is_served(section) else {}
 

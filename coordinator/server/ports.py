@@ -122,7 +122,9 @@ class TcpEndpoint:
     log_in: bool
     drain: Callable[[float], Awaitable[None]] | None
     spare: Callable[[], int] = int
-    """Returns how many connections may be accepted beyond the limit, because anonymous ones can be closed for them.
+    """Returns how many connections may be accepted beyond the limit.
+
+    Unauthenticated connections are closed to make room for them.
 
     See `Connections.spare`.
     """
@@ -252,7 +254,7 @@ class _Connection(asyncio.Protocol):
         CLIENT.set(self._peer)
         if port.endpoint.log_in:
             port.users.opened(transport, client.peer)
-            # A client that is refused learns why in the reply to its first request.
+            # Ignore a failed identification here. The client gets the error in the reply to its first request.
             with contextlib.suppress(RequestError):
                 client.identify()
             self._await_login()
@@ -270,7 +272,7 @@ class _Connection(asyncio.Protocol):
         transport.close()
 
     def _count_for_user(self) -> None:
-        """Counts the connection for its user, and refuses it if that user's share of the connections is used up."""
+        """Counts the connection towards its user's limit of connections, and refuses it if that limit is reached."""
         client, transport = self._client, self.transport
         if client is not None and client.known and transport and not transport.is_closing():
             try:

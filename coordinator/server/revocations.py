@@ -74,7 +74,7 @@ class RevocationKeeper:
         self._revoked.update(self._remembered)
 
     async def keep(self) -> NoReturn:
-        """Saves new revocations, and writes missing keys again."""
+        """Saves new revocations to the data folder, and recreates revocation keys that are missing from the store."""
         while True:
             await self._changed.wait()
             self._changed.clear()
@@ -98,7 +98,8 @@ class RevocationKeeper:
         node = self._node
         try:
             if missing := sorted(self._remembered.keys() - self._stored):
-                # The keys may only be missing because this node has not caught up.
+                # Catch up with the leader first, because the keys may exist in writes that this node has not applied
+                # yet.
                 await node.read(local=False, min_revision=0, deadline=node.timing.deadline())
             for id in missing:
                 if node.state.get(key := ROOT + id.encode()) is None:

@@ -76,7 +76,7 @@ if TYPE_CHECKING:
 
 FREEZE_CHECK_S = 0.1
 FREEZE_CHECK_RESTING_S = 1.0
-"""How often `GcFreezer` gets the numbers of keys and watches, on an active node and on an idle node."""
+"""How often `GcFreezer.update` is called. The first interval is for an active node, the second for an idle node."""
 
 HAND_OVER_SHARE = 0.5
 """The share of `drain_ms` in which a leader that stops tries to transfer its leadership."""
@@ -290,7 +290,8 @@ class Server:
             settings.timing,
             encryption=self._encryption,
             http1=self._host.listener.accept,
-            # This `Identifier` records no denials, because each call is identified again when it is served.
+            # This `Identifier` does not write refusals to the audit log, because each call is identified again when it
+            # is served.
             users=Users(settings.limits, self.node.shares, Identifier(self.node)),
         )
         self._host.metrics(FrontCollector(front.statistics))
@@ -316,7 +317,7 @@ class Server:
         self._grpc.bind(self.settings.client_address)
         self._host.bind()
         await self.node.start()
-        return_freed_memory()  # Reading the log took as much memory as the state.
+        return_freed_memory()  # Reading the log temporarily took as much memory as the state itself.
         self._following = asyncio.create_task(self._follow())
         self._trust.start()
         await self._host.start()
@@ -369,7 +370,10 @@ class Server:
         return "it has lost the end of its journal, and waits to catch up from a leader"
 
     def _lacks_first_steps(self) -> str:
-        """Returns why a new cluster still refuses some kinds of writes, or an empty string if it accepts all."""
+        """Returns which setup step a new cluster still waits for, or an empty string if its setup is complete.
+
+        Until then, the cluster refuses some kinds of writes.
+        """
         if self.node.founding:
             others = (peer for peer in self._engine.members if peer.id != self.node.member.id)
             absent = ", ".join(peer.name for peer in others if not self._engine.connected(peer.id))
@@ -434,9 +438,9 @@ class Server:
     async def _catch_up(self, deadline: float) -> None:
         """Waits until this node knows a leader and has caught up. Gives up at `deadline`, as there may be no majority.
 
-        Clients that were served earlier would get errors for lack of a leader, and many clients do not retry. If this
-        node is the only voter, it need not wait, because it soon elects itself. After a restore it does wait, because
-        the first election raises the store's revision.
+        If the node served clients before that, they would get "no leader" errors, and many clients do not retry. If
+        this node is the only voter, it need not wait, because it soon elects itself. After a restore it does wait,
+        because the first election raises the store's revision.
         """
         others = any(peer.voter and peer.id != self.node.member.id for peer in self._engine.members)
         if not others and self.node.state.head.cluster_id >= 0:
@@ -471,7 +475,7 @@ class Server:
             self._fail(error)
 
     async def reload(self) -> None:
-        """Reads the certificates again, even if their files look unchanged. Unusable files change nothing."""
+        """Reads the certificates again, even if their files look unchanged. Unusable files are ignored."""
         if self._encryption is None and self._peer_tls is None:
             log.info(
                 "SIGHUP: this node has no certificates to reload; settings change at a restart"

@@ -32,13 +32,13 @@ if TYPE_CHECKING:
     from coordinator.plugins.interface import ErrorFormat
 
 WAITING_SHARE = 0.8
-"""The share of all connections that may wait for events."""
+"""The fraction of the connection limit that long polls and streams may use."""
 _IDENTIFIED: ContextVar[Client | None] = ContextVar("identified", default=None)
 """The result of `caller_of` for the request that the current task serves."""
 
 
 class HttpServer:
-    """An HTTP server, which several sites may share."""
+    """An HTTP server, which several sites may share. A site is the set of routes of one gateway."""
 
     def __init__(
         self,
@@ -221,7 +221,7 @@ class HttpSite:
         return self._counted(request, client)
 
     def _counted(self, request: web.Request, client: Client) -> Client:
-        """Counts the connection for the client's user. Raises RequestError if that user's share is used up."""
+        """Counts the connection towards its user's limit of connections. Raises RequestError at that limit."""
         if request.transport is not None:
             self._server.listener.connections.claim(request.transport, client.node.user)
         return client
@@ -306,7 +306,7 @@ class HttpSite:
 
 
 async def _small_body(request: web.Request) -> bytes:
-    """Returns the body of a caller without a login. Raises RequestError if it is too large."""
+    """Returns the body of an unauthenticated request. Raises RequestError if it is too large."""
     most = ANONYMOUS_SIZE_BYTES_MAX
     try:
         await request.content.readexactly(most + 1)

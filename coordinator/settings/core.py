@@ -62,7 +62,7 @@ class Limits(Section):
         internal=True,
     )
     txn_reply_size_bytes_max: int = limit(
-        14 * MIB, "Maximum size of the reply to a transaction or delete."
+        14 * MIB, "Maximum size of the reply to a transaction or to a delete request."
     )
     etcd_reply_size_bytes_max: int = limit(
         48 * MIB,
@@ -109,8 +109,8 @@ class Limits(Section):
     )
     sequence_parents_max: int = limit(
         100_000,
-        "Maximum number of parent keys that have a counter for sequential keys. Above half of this limit, the "
-        "counters of parents without child keys are freed.",
+        "Maximum number of parent keys that have a sequence counter, which numbers the sequential keys created below "
+        "them. Above half of this limit, the counters of parents without child keys are freed.",
         internal=True,
     )
     bundle_size_bytes_max: int = limit(
@@ -255,11 +255,12 @@ class Limits(Section):
         capped_by=("request_size_bytes_max",),
     )
     subscriptions_max: int = limit(
-        100_000, "Maximum number of subscriptions to channels and patterns on one node."
+        100_000,
+        "Maximum number of pub/sub subscriptions on one node, by channel name or by pattern.",
     )
     subscriptions_per_client_max: int = limit(
         10_000,
-        "Maximum number of one client's subscriptions to channels and patterns.",
+        "Maximum number of one client's pub/sub subscriptions, by channel name or by pattern.",
         capped_by=("subscriptions_max",),
     )
     subscriber_unread_bytes_max: int = limit(
@@ -353,14 +354,14 @@ class Timing(Section):
     )
     znode_sweep_ms: int = timing(
         60_000,
-        "How often the leader removes ZooKeeper's empty containers and expired TTL nodes.",
+        "How often the leader removes ZooKeeper's empty container znodes and expired TTL znodes.",
         internal=True,
     )
     guard_window_ms: int = timing(
         30_000,
-        "Period over which a service's lost instances are counted. If their share exceeds `guard_share_percent`, "
-        "self-preservation (the guard) keeps them listed for a period of the same length. 0 turns self-preservation "
-        "off.",
+        "Period over which a service's failed instances are counted. If they are more than `guard_share_percent` of "
+        "its instances, self-preservation (the guard) keeps failing instances listed for a period of the same "
+        "length. 0 turns self-preservation off.",
         least=0,
     )
     watch_progress_ms: int = timing(
@@ -423,7 +424,7 @@ class Timing(Section):
 
     def deadline(self) -> float:
         """Returns the default deadline for a request that begins now, on the event loop's clock."""
-        import asyncio  # Imported late, because `coordinator --help` needs this module.
+        import asyncio  # Imported late, so that `coordinator --help` starts quickly.
 
         return asyncio.get_running_loop().time() + self.request_timeout_ms_default / 1000
 
@@ -463,7 +464,7 @@ def parse_cluster(setting: str, value: object) -> tuple[Member, ...]:
 
 
 def cluster_text(members: tuple[Member, ...]) -> str:
-    """Returns the text that `parse_cluster` reads."""
+    """Formats members as `n1=host:port,n2=host:port`, which `parse_cluster` reads."""
     return ",".join(f"{each.name}={each.peer_address}" for each in members)
 
 
@@ -603,7 +604,7 @@ class Settings(Section):
     limits: Limits = field(default_factory=Limits, metadata={Section: True})
     timing: Timing = field(default_factory=Timing, metadata={Section: True})
     further: tuple[Section, ...] = field(default=(), metadata={Section: True})
-    """The sections of gateways and features."""
+    """The settings of gateways and features, with one `Section` for each."""
 
     @property
     def sections(self) -> tuple[Section, ...]:
@@ -635,7 +636,7 @@ class Settings(Section):
         return self.advertised_client_address or reachable(self.client_address, address_for_peers)
 
     def of(self, kind: type[SectionT]) -> SectionT:
-        """Returns the section of a type, with default values if no such section was given."""
+        """Returns the settings section of the class `kind`, with default values if no such section was given."""
         return next((each for each in self.sections if isinstance(each, kind)), None) or kind()
 
     def having(self, *sections: Section) -> Settings:

@@ -48,7 +48,7 @@ class Listening:
     """The properties of the server that listens at a declared address."""
 
     tls: bool
-    """Whether the server uses the TLS settings for clients.
+    """Whether the node's client TLS settings, such as `tls_cert_file`, apply to this server.
 
     If it does not, a non-loopback address requires `insecure` or `allowed_by`. See `load._danger` for the exceptions to
     this rule.

@@ -43,7 +43,10 @@ class Admission:
     def __init__(
         self, state: StateMachine, limits: Limits, shares: Shares, kept_share: float
     ) -> None:
-        """When space is short, history and archive each keep the fraction `kept_share` of the state's size limit."""
+        """`kept_share` is a fraction of `state_size_bytes_max`.
+
+        When space is short, the key history and the archive of old document versions may each keep that much.
+        """
         self._state = state
         self._limits = limits
         self._shares = shares
@@ -52,7 +55,7 @@ class Admission:
         self._loop = asyncio.get_running_loop()
         self._reserved: Counter[Hashable] = Counter()
         self._contested = False
-        """Whether the state is so large that a user may have reached its share."""
+        """Whether the store is so full that a user may have used up its fair share of the space."""
 
     def applied(self) -> None:
         """Recomputes `_contested`. Must be called after the state has changed."""
@@ -144,7 +147,8 @@ class Admission:
             raise too_large("the number of parents with sequence numbers", limit + 1, limit)
 
         def held() -> int:
-            # Counters have no owner, so a user is charged for the counters of all keys that it may write.
+            # The counters that number sequential keys have no owner, so a user is charged for the counters of all keys
+            # that it may write.
             writable = state.accounts.rights(author).ranges(Access.WRITE)
             return sum(state.count_sequence_parents(low, high) for low, high in writable)
 
@@ -156,8 +160,8 @@ class Admission:
         branches = changes_of(command.effect, state)
         grows = command.adds_details or any(sum(size for *_, size in each) > 0 for each in branches)
         if command.session_bytes is not None:
-            # Always allow a user's first session. The user needs it to free space by deleting keys, because the ids of
-            # write requests belong to a session.
+            # Always allow a user's first session. A client needs a session to give its write requests ids, so without
+            # one the user could not delete keys to free space.
             grows = grows or bool(sessions.count)
         elif command.request is not None and command.effect is not None and not grows:
             # The result of a write is stored until the client acknowledges it, and takes space too. Count it as growth

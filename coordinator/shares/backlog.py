@@ -19,7 +19,7 @@ COUNTED_SHARE = 0.5
 
 
 class Backlog:
-    """The writes in progress through a busy member, by user."""
+    """Counts each user's unfinished writes on this member, while the member is under heavy load."""
 
     def __init__(self, shares: Shares, limits: Limits) -> None:
         self._shares = shares

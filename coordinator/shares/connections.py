@@ -23,7 +23,7 @@ class Connection(Protocol):
 
 
 class Connections:
-    """The established connections of one server, and their users. The server enforces the limit itself."""
+    """Tracks the user of each established connection of a server. The server enforces the overall limit."""
 
     def __init__(self, shares: Shares, limit: int, setting: str) -> None:
         """`setting` is the name of the setting from which `limit` comes."""

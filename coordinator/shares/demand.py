@@ -15,10 +15,10 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 
 DELETED_KEYS_MAX = 1_000
-"""The maximum number of a transaction's deleted keys that are looked up, to offset the growth from its puts."""
+"""How many of the keys that a transaction deletes are looked up, to subtract their size from what it adds."""
 
 Change = tuple[bytes, int, int]
-"""A key, and how much its change adds to the number of keys and to their size in bytes. Both may be negative."""
+"""A tuple of a key, the change in the number of keys, and the change in bytes. Both numbers may be negative."""
 
 
 def changes_of(op: Op | None, state: StateMachine) -> list[list[Change]]:
@@ -39,7 +39,9 @@ def _written(put: Put, state: StateMachine) -> Change:
 
 
 def _branch(ops: tuple[Op, ...], state: StateMachine) -> list[Change]:
-    """Returns the largest change of each key. Consul's and ZooKeeper's writes may change a key several times.
+    """Returns how much one branch of a transaction may add to the state, for each key that it changes.
+
+    Consul's and ZooKeeper's writes may change a key several times. The largest change then counts.
 
     Deletes in nested transactions are not subtracted, as it is not known which of their branches run.
     """

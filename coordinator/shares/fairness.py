@@ -46,7 +46,7 @@ class Shares:
         """How many commands each existing user has proposed through this member. The key "" stands for no user."""
 
     def count_write(self, user: str) -> None:
-        """Counts a command, unless its user does not exist."""
+        """Adds one to a user's count in `writes`, unless the user does not exist."""
         if user in self.writes or not self._is_unknown(user):
             self.writes[user] += 1
 
@@ -86,7 +86,9 @@ class Shares:
         held: Callable[[], int],
         more: int = 1,
     ) -> None:
-        """Raises RequestError unless a user may take `more` of a limit. The caller enforces the limit itself.
+        """Raises RequestError if taking `more` units of a resource would exceed a user's fair share.
+
+        The caller must check separately that the total stays within `limit`.
 
         `total` is the amount that all users hold together. `held` returns the amount that this user holds, and is only
         called if needed.
@@ -114,14 +116,14 @@ class Shares:
         return RequestError(Status.RESOURCE_EXHAUSTED, "SHARE_EXCEEDED", message, details)
 
     def pool(self, resource: str, limit: int) -> Pool:
-        """Returns a new pool for a limit of this member."""
+        """Creates and registers a `Pool`, which tracks how much of a limited resource each user holds."""
         pool = Pool(self, resource, limit)
         self.pools.append(pool)
         return pool
 
 
 class Pool:
-    """A limit of one member, and how much of it each user holds."""
+    """Tracks how much each user holds of a limited resource on this member, such as watches or connections."""
 
     def __init__(self, shares: Shares, resource: str, limit: int) -> None:
         self._shares = shares
@@ -139,7 +141,7 @@ class Pool:
     def take(self, user: str) -> None:
         """Takes one unit for a user. Raises RequestError if that exceeds the user's share or quota.
 
-        The caller must enforce the limit itself; see `full`.
+        The caller must check separately that the total stays within the limit; see `full`.
         """
         shares, held = self._shares, self.held.get(user, 0)
         quota = shares.quotas.users.get(user) if self.resource == WATCHES else None

@@ -110,7 +110,7 @@ class QuotaTable:
         return bool(self._unmeasured)
 
     def measure(self) -> None:
-        """Adds up the sizes of the next keys that were written before their quota was set. Call it regularly."""
+        """Adds the sizes of the next page of existing keys to the usage of a new prefix quota. Call it regularly."""
         left = PAGE_KEYS
         while self._unmeasured and left > 0:
             limited = next(iter(self._unmeasured.values()))

@@ -39,7 +39,7 @@ class SubtreeService:
         self._node = node
 
     def service(self) -> Service:
-        """Returns the service for a gRPC server."""
+        """Returns the definition of this service, to be registered with a gRPC server."""
         return Service(
             "coordinator.v1.Subtrees",
             (
@@ -85,7 +85,7 @@ class SubtreeService:
         )
 
     async def write(self, call: Call, request: pb.WriteSubtreeRequest) -> pb.WriteSubtreeResponse:
-        """Applies one page of changes. Plans it again if other writes change its keys meanwhile."""
+        """Applies one batch of changes. If other writes change its keys meanwhile, rereads them and tries again."""
         node = self._node
         node.require_user()
         self._check_count(len(request.changes))

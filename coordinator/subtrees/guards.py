@@ -22,7 +22,7 @@ _SESSION_ENDED = "its session has ended"
 
 
 class Refused(Exception):
-    """An item can't be written with all its metadata; the message says why."""
+    """A key or folder can't be written with all its metadata; the message says why."""
 
 
 def require_removable(store: Store, kv: KeyValue) -> None:
@@ -45,7 +45,7 @@ def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns:
     if now is None or kind is Kind.INSTANCE:
         allowed = TABLE[kind].returns
     elif kind is Kind.LOCK:
-        allowed = bool(session)  # A contender that still exists has kept its place in the queue.
+        allowed = bool(session)  # The key still exists, so it keeps its place in the lock's queue.
     else:
         allowed = now.stamp is None or now.stamp.author != SYSTEM
     if not (returns and allowed):
@@ -62,7 +62,7 @@ def require_holder(store: Store, put: Put, now: KeyValue) -> None:
 
 
 def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -> None:
-    """Checks that a key may join a session.
+    """Checks that a key may be attached to the session that `put` names.
 
     The session's owner must be allowed to write the key, or the owner could no longer close the session.
     """
@@ -79,7 +79,8 @@ def require_closable(store: Store, user: UserNode, put: Put, *, returns: bool) -
 def authored(store: Store, user: UserNode, put: Put, owner: str) -> tuple[str, Put]:
     """Returns the user in whose name to write a key, and the put to use.
 
-    Some keys, such as webhook definitions, act with their author's rights. Copying them must not give them more rights.
+    For some keys, such as webhook definitions, the cluster acts with the rights of the key's author. A copy of such a
+    key must not get more rights than the original.
     """
     accounts = store.state.accounts
     account, own = accounts.user(owner), accounts.user(user.user)

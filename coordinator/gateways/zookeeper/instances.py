@@ -29,7 +29,10 @@ Any other status becomes `unknown`, because Spring's load balancer does not call
 
 
 def list_instances(host: Host, settings: ZooKeeperSettings) -> None:
-    """Adds the leader's task that mirrors the znodes SERVICE/ID below `zookeeper_services_path` into the catalog."""
+    """Adds a task, run only on the leader, that copies service instances from znodes into the catalog.
+
+    Each instance is a znode with the path SERVICE/ID below `zookeeper_services_path`.
+    """
     prefix = f"{settings.zookeeper_prefix}{settings.zookeeper_services_path}/".encode()
     catalog = host.acting_as(SYSTEM).catalog
     mirror = Mirror("zookeeper", lambda user: host.acting_as(user).node, catalog, root=prefix)
@@ -43,7 +46,7 @@ def _read(path: str, data: bytes) -> registration.Registration | None:
 
 
 def registration_of(service: str, id: str, data: bytes) -> registration.Registration | None:
-    """Returns the instance in the data of a znode; None if that is not Curator's JSON."""
+    """Parses a znode's data as a service instance. Returns None if the data is not in Curator's JSON format."""
     fields = parse_object(data) if len(data) <= SIZE_BYTES_MAX else None
     if fields is None or not isinstance(address := fields.get("address"), str):
         return None
@@ -67,7 +70,7 @@ def registration_of(service: str, id: str, data: bytes) -> registration.Registra
 
 
 def _start_of(data: bytes) -> object:
-    """Returns a value that tells a restarted program from its earlier run.
+    """Returns a value that changes when the registered program restarts.
 
     The value is Curator's registration time or, if that is missing, the znode's whole data.
     """

@@ -33,7 +33,10 @@ _FLAGS = ("REQUIRED", "REQUISITE", "SUFFICIENT", "OPTIONAL")
 
 
 def read_passwords(path: str) -> dict[str, str]:
-    """Returns the passwords in the options `user_NAME` of a file's section `Server`. Raises ConfigError."""
+    """Returns the passwords in a JAAS file, by user name. Raises ConfigError.
+
+    They are the values of the `user_NAME` options in the section `Server`.
+    """
     try:
         content = Path(path).read_bytes().decode("utf-8-sig")
     except (OSError, UnicodeError) as error:
@@ -77,7 +80,7 @@ class _Parser:
         return found
 
     def _options(self) -> Iterator[tuple[str, str]]:
-        """Yields the options of all modules of a section."""
+        """Parses one section, and yields the name and value of each option of its login modules."""
         self._require("{")
         while not self._takes("}"):
             self._text("the name of a module, or }")

@@ -34,7 +34,7 @@ class Frames:
         self._missing = 4
 
     def feed(self, data: bytes) -> None:
-        """Takes the next bytes of the stream."""
+        """Appends received bytes to the buffer."""
         if self.unread_bytes:
             self._later += data
         else:
@@ -72,7 +72,7 @@ class Frames:
 
 
 class Reader:
-    """Reads the fields of one frame. All methods raise ProtocolError."""
+    """Reads the fields of one frame. The methods raise ProtocolError if the frame is malformed."""
 
     __slots__ = ("_at", "_data", "_items")
 
@@ -102,7 +102,7 @@ class Reader:
         return self._take(1) != b"\0"
 
     def buffer(self) -> bytes | None:
-        """Reads bytes, which may be null."""
+        """Reads a length-prefixed byte string. Returns None for Jute's null, which has the length -1."""
         size = self.int32()
         return None if size == -1 else self._take(size)
 
@@ -146,7 +146,7 @@ def _truncated() -> ProtocolError:
 
 
 def buffer(data: bytes | None) -> bytes:
-    """Encodes bytes, or text in UTF-8. A frame is encoded in the same way."""
+    """Prefixes `data` with its length. This is the encoding of byte strings, UTF-8 text and whole frames."""
     return NULL if data is None else _pack_int(len(data)) + data
 
 

@@ -1,4 +1,4 @@
-"""The members of the cluster as ZooKeeper's dynamic configuration: `/zookeeper/config` and `reconfig`."""
+"""Lets ZooKeeper's clients list the cluster's members in `/zookeeper/config`, and change them with `reconfig`."""
 
 from __future__ import annotations
 

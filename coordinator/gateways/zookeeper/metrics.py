@@ -27,7 +27,7 @@ class ZooKeeperMetrics(Collector):
         )
         yield GaugeMetricFamily(
             "coordinator_zookeeper_watches",
-            "Watches of ZooKeeper's clients.",
+            "Number of watches that ZooKeeper's clients have on this node.",
             value=service.watches.count,
         )
         yield CounterMetricFamily(

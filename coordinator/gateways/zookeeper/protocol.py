@@ -60,7 +60,7 @@ class Op(enum.IntEnum):
 
 
 class Error(enum.IntEnum):
-    """The codes in replies."""
+    """The error codes that a reply can carry."""
 
     OK = 0
     SYSTEM_ERROR = -1
@@ -91,7 +91,7 @@ class ProtocolError(Exception):
 
 
 class FrameTooLarge(ProtocolError):
-    """A client announces a frame above the limit."""
+    """The length prefix of a client's frame exceeds the size limit."""
 
     def __init__(self, size: int) -> None:
         super().__init__(f"a frame has the length {size}")
@@ -99,7 +99,7 @@ class FrameTooLarge(ProtocolError):
 
 
 class Refusal(Exception):
-    """A request is answered with an error."""
+    """Raised to answer a request with one of ZooKeeper's error codes."""
 
     def __init__(self, code: int, excess: Excess | None = None) -> None:
         """`excess` describes the exceeded limit, if a limit is the reason for the refusal."""

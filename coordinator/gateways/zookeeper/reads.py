@@ -32,7 +32,7 @@ Body = bytes | asyncio.Task[bytes]
 The task uses the state as it was when the handler was called.
 """
 Handler = Callable[[Client, Any], Body]
-"""Returns the body of the reply to a request. Raises Refusal and RequestError."""
+"""A function that returns the body of the reply to a request. It raises Refusal and RequestError."""
 FoundT = TypeVar("FoundT")
 
 _stat = replies.STAT.pack

@@ -40,7 +40,7 @@ def reply(xid: int, zxid: int, error: int, body: bytes = b"") -> bytes:
 
 
 def event(zxid: int, kind: int, path: bytes) -> bytes:
-    """Returns the frame of an event."""
+    """Returns the frame of a watch event."""
     return reply(EVENT_XID, zxid, 0, _EVENT.pack(kind, _SYNC_CONNECTED) + buffer(path))
 
 
@@ -51,10 +51,10 @@ def acl(entries: Sequence[tuple[int, bytes, bytes]]) -> bytes:
 
 
 def part(op: int, body: bytes) -> bytes:
-    """Encodes the result of one operation of a multi."""
+    """Encodes the result of one operation in a `multi` or `multiRead` request."""
     return _PART.pack(op, False, 0) + body
 
 
 def failed_part(error: int) -> bytes:
-    """Encodes the error of one operation of a multi."""
+    """Encodes the error of one operation in a `multi` or `multiRead` request."""
     return _PART.pack(-1, False, error) + INT.pack(error)

@@ -28,7 +28,10 @@ class Connect(msgspec.Struct, gc=False):
     """The id of the session to resume, or 0 to open a new session."""
     password: bytes
     read_only: bool | None
-    """Whether the client accepts a server without a majority, or None if the client did not send this field."""
+    """Whether the client accepts a read-only connection to a server that has lost its quorum.
+
+    It is None if the client did not send this field.
+    """
 
 
 class Request(msgspec.Struct, gc=False):
@@ -55,7 +58,7 @@ class Create(Request, gc=False):
 
 
 class Versioned(Request, gc=False):
-    """A delete or a check."""
+    """A `delete` or `check` request, with the version that the znode is expected to have."""
 
     path: bytes
     version: int
@@ -92,7 +95,7 @@ class Restore(Request, gc=False):
 
 
 class Multi(Request, gc=False):
-    """Several writes, or several reads."""
+    """A request that bundles several writes (`multi`) or several reads (`multiRead`)."""
 
     parts: tuple[Request, ...]
 
@@ -105,7 +108,7 @@ class WatchChange(Request, gc=False):
 
 
 class SetWatches(Request, gc=False):
-    """The watches that a client had on its last connection."""
+    """Restores the watches that a client had on its previous connection."""
 
     zxid: int
     """The newest zxid that the client has seen."""
@@ -117,7 +120,7 @@ class SetWatches(Request, gc=False):
     """
 
     def paths(self) -> Iterator[tuple[int, bytes]]:
-        """Yields pairs of a list's index and a path in that list. Raises ProtocolError.
+        """Yields each watched path, preceded by the index of the list that contains it. Raises ProtocolError.
 
         The lists hold, in this order, the data, existence, child, persistent and recursive watches.
         """
@@ -135,7 +138,7 @@ class Auth(Request, gc=False):
 
 
 class Reconfig(Request, gc=False):
-    """Changes the members. The lists are separated by commas."""
+    """Changes the cluster's members. `joining`, `leaving` and `members` are comma-separated lists of servers."""
 
     joining: bytes
     leaving: bytes

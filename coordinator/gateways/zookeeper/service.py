@@ -40,7 +40,7 @@ _SETTINGS = {
     "watches": "watches_max",
     "sessions": "sessions_max",
 }
-"""The settings to name in the log when a limit is exceeded.
+"""Maps each cause of a limit error to the settings that control the limit, which the log then names.
 
 The key is the error's reason or, if a user has exceeded its share of a resource, the name of that resource.
 """
@@ -49,7 +49,7 @@ log = structlog.get_logger()
 
 
 class Service:
-    """The gateway of one node."""
+    """The state that all ZooKeeper connections of one node share."""
 
     def __init__(
         self, node: UserNode, settings: ZooKeeperSettings, logins: Logins, measures: Measures
@@ -80,7 +80,7 @@ class Service:
         node.on_accounts_change(self._accounts_changed)
         self.stale = node.freshness.stale
         self.awaiting_news: dict[Connection, None] = {}
-        """Connections with a read that waits while this member is stale."""
+        """The connections that have a read waiting for this node's data to be up to date again."""
         node.freshness.on_change(self._freshness_changed)
 
     def _freshness_changed(self) -> None:

@@ -27,7 +27,7 @@ PASSWORD_HASH = "zookeeper.password-sha256"
 RENEW_AFTER = 1 / 6
 """The fraction of its timeout after which a session is renewed. Idle clients ping after a third of the timeout."""
 RENEWAL_PAUSE_S = 0.1
-"""The time in which renewals are gathered for one message to the leader."""
+"""How long session renewals are collected before they are sent to the leader in one message."""
 ATTEMPT_S = 2.0
 """How long a renewal or a new connection waits for a leader."""
 
@@ -57,7 +57,7 @@ class Sessions:
     # --- beginning and end ----------------------------------------------------------------------------
 
     async def greet(self, client: Client, request: Connect) -> bytes:
-        """Gives a client its session, and returns the reply. Raises Expired and RequestError."""
+        """Answers a connect request with a new or resumed session. Raises Expired and RequestError."""
         timeout_ms = min(max(request.timeout_ms, self.timeout_ms_min), self.timeout_ms_max)
         client.read_only = bool(request.read_only and self._node.freshness.problem)
         if not client.read_only:
@@ -79,7 +79,7 @@ class Sessions:
         return replies.connected(timeout_ms, id, password, read_only)
 
     async def _verify(self, id: int, password: bytes, local: bool, deadline: float) -> int:
-        """Checks the password of a session; returns its timeout."""
+        """Checks the password of a session, and returns the session's timeout."""
         if self._node.state.session(id) is None:
             if local:
                 raise _refusal("NO_LEADER", "without a majority, an unknown session may exist")

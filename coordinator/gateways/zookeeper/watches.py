@@ -1,4 +1,4 @@
-"""The watches of all ZooKeeper clients of a node. They are all fed by a single watch on the gateway's keys."""
+"""The watches of all ZooKeeper clients of a node. They are all fed by one watch on the keys that store znodes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ _REMOVED = {
 
 
 class Watches:
-    """Finds the clients for each event, and encodes it once for all of them."""
+    """Sends each event to the clients that watch its znode. An event is encoded only once for all clients."""
 
     def __init__(self, node: UserNode) -> None:
         """`node` acts as the system user, which may read all keys."""
@@ -268,7 +268,7 @@ class Watches:
         No other task runs between reaching the current revision and returning. So the caller can then add the watches
         without missing an event.
         """
-        while seen > 0:  # A client that has seen no zxid can't say what it has missed.
+        while seen > 0:  # Without a zxid from the client, there is no point to replay from.
             while client.link.full:
                 await asyncio.sleep(FULL_PAUSE_S)
             state = self._node.state

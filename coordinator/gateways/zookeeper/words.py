@@ -33,7 +33,7 @@ _OP_NAMES = {op.value: op.name.replace("_", "")[:4] for op in Op}
 
 
 def answer(service: Service, word: str, caller: Caller) -> str:
-    """Answers a four-letter word. The addresses and sessions of clients are shown only to the role root."""
+    """Answers a four-letter command. Only callers with the role `root` see the addresses and sessions of clients."""
     try:
         root = caller.node.rights.root
     except RequestError:

@@ -53,7 +53,7 @@ def status_details(error: RequestError) -> bytes:
 
 
 def only_request_error(error: BaseExceptionGroup[BaseException]) -> RequestError | None:
-    """Returns the RequestError with which a task group ended a call on purpose; None if it failed otherwise."""
+    """Returns the first exception in a (possibly nested) group if it is a RequestError, and None otherwise."""
     inner: BaseException = error
     while isinstance(inner, BaseExceptionGroup) and inner.exceptions:
         inner = inner.exceptions[0]

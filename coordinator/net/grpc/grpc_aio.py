@@ -37,7 +37,7 @@ _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 
 class _AioCall:
-    """One call as methods see it; see `rpc.Call` and `rpc.Stream`."""
+    """Adapts grpcio's context of a call to the interfaces `rpc.Call` and `rpc.Stream`."""
 
     def __init__(
         self,
@@ -239,7 +239,7 @@ class _Handlers:
         return run
 
     def refuse(self) -> None:
-        """Refuses new streams from now on, and ends those that do not end by themselves, with a status."""
+        """Refuses new streams, and ends the open streams with an error, except those whose handlers drain them."""
         self._stop.set()
         for task in self._streams:
             task.cancel()

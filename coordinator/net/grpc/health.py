@@ -12,11 +12,11 @@ from coordinator.net.rpc import Bidi, Call, DrainingStream, Service, Unary
 
 NAME = "grpc.health.v1.Health"
 WHOLE = ""
-"""The name of the server as a whole."""
+"""The service name with which clients ask for the health of the whole server."""
 
 
 class Health:
-    """The states of all services."""
+    """Keeps the health status of each gRPC service, and reports it to clients."""
 
     def __init__(self) -> None:
         self._states: dict[str, int] = {WHOLE: pb.HealthCheckResponse.SERVING}
@@ -25,7 +25,7 @@ class Health:
         self._shut = False
 
     def service(self) -> Service:
-        """Returns the service for a gRPC server."""
+        """Returns the definition of the health service, to be registered with a gRPC server."""
         return Service(
             NAME,
             (

@@ -19,7 +19,7 @@ NAME_V1 = "grpc.reflection.v1.ServerReflection"
 
 
 class Reflection:
-    """Answers requests from the protobuf descriptors of this process."""
+    """Answers reflection requests, using the protobuf descriptors that this process has loaded."""
 
     def __init__(self, names: Iterable[str]) -> None:
         """`names` are the services to list, besides the reflection service itself."""
@@ -84,7 +84,7 @@ def _error(status: Status, message: str) -> Any:
 
 
 def _files(file: Any) -> Any:
-    """Returns a file with all its dependencies."""
+    """Returns a response with the descriptors of a `.proto` file and of all files that it depends on."""
     found: list[bytes] = []
     for each in _with_dependencies(file, set()):
         described = descriptor_pb2.FileDescriptorProto()

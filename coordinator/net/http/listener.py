@@ -85,7 +85,7 @@ class HttpListener:
         """Connections without a request so far, and the timers that close them."""
         self._runner: web.AppRunner | None = None
         self._endless: dict[asyncio.Task[Any] | None, bool] = {}
-        """Maps the task of each endless response to True while it waits for events, and to False once it is ending."""
+        """The tasks of long-running responses, such as watches. A value is False once the response is ending."""
         self._ended = asyncio.Event()
 
     @property
@@ -182,7 +182,7 @@ class HttpListener:
 
     @contextlib.contextmanager
     def until_stopped(self) -> Iterator[None]:
-        """Raises Stopping in the block when this listener stops. Endless responses run in such a block."""
+        """Interrupts the `with` block with Stopping when this listener stops. Use it for watches and long polls."""
         task = asyncio.current_task()
         assert task is not None
         cancelling = task.cancelling()
@@ -199,7 +199,7 @@ class HttpListener:
             self._endless[task] = False
 
     async def end_streams(self) -> None:
-        """Ends all endless responses; returns when their last part is written."""
+        """Ends all long-running responses, such as watches; returns when their last part is written."""
         for task, waits in self._endless.items():
             if waits and task is not None:
                 task.cancel()

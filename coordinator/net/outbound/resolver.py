@@ -71,14 +71,14 @@ class Networks(Protocol):
 
 
 class AllowedNetworks:
-    """The networks that checks may connect to."""
+    """The networks that health checks may connect to."""
 
     def __init__(self, allowed: Sequence[str]) -> None:
         """`allowed` lists networks such as `10.0.0.0/8`. If it is empty, all addresses are allowed."""
         self._allowed = [ipaddress.ip_network(network) for network in allowed]
 
     def admit(self, address: Address) -> bool:
-        """Returns whether checks may connect to an address."""
+        """Returns whether health checks may connect to an address."""
         if not self._allowed:
             return True
         ip = ipaddress.ip_address(address.host.partition("%")[0])

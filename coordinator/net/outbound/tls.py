@@ -17,7 +17,7 @@ _loading = threading.Lock()
 async def client_context(
     *, verify: bool = True, http: bool = True, legacy: bool = False
 ) -> ssl.SSLContext:
-    """Returns the shared context for connections to other programs.
+    """Returns the cached TLS context for outgoing connections.
 
     With `http`, it offers HTTP/1.1 in the handshake. With `legacy`, it also accepts the older ciphers and shorter keys
     of TLS 1.2 that Python refuses and Consul's checks accept.
@@ -28,7 +28,7 @@ async def client_context(
 
 
 def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
-    with _loading:  # Many checks may begin at once.
+    with _loading:  # Many health checks may ask at once, and only one should load the context.
         if (verify, http, legacy) not in _contexts:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if verify:

@@ -152,7 +152,7 @@ class FrontConnection(asyncio.Protocol):
         It is set when the answer to `INPUT_PING` is late, because more input has queued up behind that answer.
         """
         self._urgent_id = 0
-        """The id of this connection's newest keep-alive stream."""
+        """The id of the newest stream on this connection that carries session keep-alives."""
 
         # Writing and flow control.
         self._flush_scheduled = False
@@ -181,7 +181,7 @@ class FrontConnection(asyncio.Protocol):
         self._resuming_calls = False
         """Whether the reply to the next call in `_finished_calls` is scheduled."""
         self._large_replies: dict[UnaryCall, LargeReply] = {}
-        """Large replies to be made, one at a time."""
+        """The large replies that wait to be built. Only one is built at a time."""
         self._making_reply = False
         """Whether a large reply is being made."""
 
@@ -403,7 +403,7 @@ class FrontConnection(asyncio.Protocol):
             call.receive_end()
 
     def _count_call(self, call: FrontCall) -> bool:
-        """Counts a call for the connection's user. Ends the call and returns False if the user's share is used up."""
+        """Counts a call towards its user's limit of open calls. At the limit, ends the call and returns False."""
         users = self.server.users
         try:
             if self._user is None:
@@ -458,11 +458,11 @@ class FrontConnection(asyncio.Protocol):
         return self.http2.unsent_total > self._unread_max or not self._reading
 
     def finish_later(self, call: UnaryCall, waited: asyncio.Future[Any]) -> None:
-        """Makes and sends a reply when the client is no longer behind."""
+        """Postpones building and sending a reply until the client has read enough of its pending output."""
         self._finished_calls[call] = waited
 
     def make_later(self, call: UnaryCall, reply: LargeReply) -> None:
-        """Makes and sends a large reply after earlier ones, when the client is no longer behind."""
+        """Queues a large reply, to be built and sent once the client has read enough of its pending output."""
         if call.over:
             call.fail(asyncio.CancelledError())
             return
@@ -470,7 +470,7 @@ class FrontConnection(asyncio.Protocol):
         self._make_next_reply()
 
     def _resume_replies(self) -> None:
-        """Schedules the next reply that waits, if the client is no longer behind."""
+        """Schedules the next postponed reply, if the client has read enough of its pending output."""
         if self._finished_calls and not self._resuming_calls and not self.behind:
             self._resuming_calls = True
             self.server.loop.call_soon(self._finish_next_call)
@@ -549,7 +549,7 @@ class FrontConnection(asyncio.Protocol):
         return FinalStatus(Status.RESOURCE_EXHAUSTED.value, message)
 
     def _remove_call(self, call: FrontCall, code: int) -> None:
-        """Removes a call that has ended, and counts it."""
+        """Removes a call that has ended, and records its status code in the server's statistics."""
         call.over = True
         server = self.server
         del self.calls[call.stream_id]
@@ -589,7 +589,7 @@ class FrontConnection(asyncio.Protocol):
     # --- writing --------------------------------------------------------------------------------------
 
     def needs_flush(self) -> bool:
-        """Returns whether there is output, or a reply that waits until the client has read."""
+        """Returns whether there is output to write, or a postponed reply to send."""
         return self.http2.has_output or bool(self._finished_calls or self._large_replies)
 
     def schedule_flush(self) -> None:
@@ -804,7 +804,7 @@ class FrontConnection(asyncio.Protocol):
             self.schedule_flush()
 
     def end_calls(self) -> None:
-        """Ends all calls with a status."""
+        """Ends all calls with an error which says that the server has stopped."""
         for call in list(self.calls.values()):
             self.abort_call(call, STOPPED)
         for exchange in list(self.exchanges.values()):
@@ -861,7 +861,7 @@ class FrontCall:
         """When the client stops waiting, in event loop time."""
         self.slot = 0
         self.holder: str | None = None
-        """The user whose share this call counts against, or None if the call is not counted."""
+        """The user whose limit of open calls this call counts towards, or None if the call is not counted."""
         self.task: asyncio.Future[Any] | None = None
         """The running method, or the future that it waits for; it is cancelled if the call ends early."""
         self.request_ended = False
@@ -887,7 +887,7 @@ class FrontCall:
         self.connection.abort_call(self, OVERDUE)
 
     def feed(self, payload: bytes) -> bool:
-        """Reads messages from received content; returns False if that ended the call."""
+        """Parses gRPC messages from the payload of a DATA frame. Returns False if that ended the call."""
         reader = self._reader
         if reader is None:
             server = self.connection.server
@@ -909,11 +909,11 @@ class FrontCall:
             self._reader = None
 
     def receive_data(self, event: Content) -> None:
-        """Handles received content."""
+        """Handles a DATA frame of the request."""
         raise NotImplementedError
 
     def receive_end(self) -> None:
-        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        """Handles END_STREAM on the headers or trailers of the request, as opposed to on a DATA frame."""
         raise NotImplementedError
 
     def take(self, message: bytes) -> None:
@@ -958,7 +958,7 @@ class UnaryCall(FrontCall):
             self.connection.http2.consume(self.stream_id, event.credit)
 
     def receive_end(self) -> None:
-        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        """Handles END_STREAM on the headers or trailers of the request, as opposed to on a DATA frame."""
         self.request_ended = True
         if not self.message_received:
             self.connection.abort_call(self, NO_MESSAGE)
@@ -1036,7 +1036,7 @@ class UnaryCall(FrontCall):
         return making
 
     def _reply(self, made: asyncio.Future[Any]) -> None:
-        """Sends the response of a method that continued as a task."""
+        """Sends the result of a finished task as the call's response."""
         try:
             reply = made.result()
             if type(reply) is LargeReply:
@@ -1103,7 +1103,7 @@ class StreamCall(FrontCall):
     # --- requests -----------------------------------------------------------------------------------
 
     def receive_data(self, event: Content) -> None:
-        """Handles received content."""
+        """Handles a DATA frame of the request."""
         if event.ended:
             self.request_ended = True
         self._unreturned += event.credit
@@ -1116,7 +1116,7 @@ class StreamCall(FrontCall):
             self._wake()
 
     def receive_end(self) -> None:
-        """Handles the end of a request that came without content: in trailers, or in the headers."""
+        """Handles END_STREAM on the headers or trailers of the request, as opposed to on a DATA frame."""
         self.request_ended = True
         self._wake()
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 GREETING_DELAY_S = 0.6
-"""How long the server delays its HTTP/2 greeting to a diverted host.
+"""How long the server delays its greeting (the first HTTP/2 SETTINGS frame) to such a host.
 
 While a server does not answer, gRPC clients try a further address every 0.25 s. With this delay, a client reaches a
 third server even if the first two both delay it. Our client library waits at least 0.7 s for the greeting, so it can

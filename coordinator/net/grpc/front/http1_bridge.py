@@ -108,7 +108,7 @@ class ResponseReader:
         return found
 
     def end(self) -> None:
-        """Handles the end of the connection, which completes content without a length."""
+        """Handles the end of the connection. If the body had no announced length, the response is now complete."""
         self.over = self.over or self._ends_with_connection
 
     def _take(self, size: int) -> bytes:
@@ -196,7 +196,7 @@ class Exchange(asyncio.Transport):
         self._transport = transport
         self._loop = connection.server.loop
         self._protocol: asyncio.Protocol | None = None
-        """The HTTP server's protocol. It is None before the start, and after the server was informed of the end."""
+        """The HTTP server's protocol. It is None before `begin`, and after `_disconnect`."""
         fields, length = event.block.fields, event.block.content_length
         self._head = request_head(fields, length, event.ended)
         self._chunked = length < 0
@@ -326,7 +326,7 @@ class Exchange(asyncio.Transport):
             self.end()
 
     def end(self) -> None:
-        """Ends an incomplete response: with a status if it has not begun, otherwise with a reset."""
+        """Ends an incomplete response. Sends an error status or, if the headers are already sent, resets the stream."""
         if not self._over:
             if self._response.begun:
                 self._connection.http2.reset(self.stream_id, ErrorCode.INTERNAL_ERROR)

@@ -178,7 +178,7 @@ class NewConnection(asyncio.Protocol):
         """Does nothing: the client has no calls yet."""
 
     def close_if_idle(self, now: float, overdue: bool) -> None:
-        """Closes the connection, unless its client has just connected and may be about to begin."""
+        """Closes the connection, unless its client has just connected and may be about to send a request."""
         if now - self._connected_at > QUIET_S:
             self.abort()
 

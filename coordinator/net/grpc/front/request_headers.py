@@ -25,7 +25,7 @@ WINDOW_BITS = {b"deflate": 15, b"gzip": 31}
 RESERVED = frozenset(
     {b"te", b"content-type", b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
-"""Fields of the protocol itself, which are not passed to methods as metadata."""
+"""The header fields that gRPC reserves. They are not passed to methods as metadata."""
 
 WRONG_METHOD = http_refusal(
     405, Status.INTERNAL, "calls of gRPC are POST requests", (b"allow", b"POST")
@@ -36,7 +36,7 @@ WRONG_TYPE = http_refusal(
 
 
 class Route:
-    """A method of a service, prepared for calls."""
+    """A gRPC method, with the precomputed details that are needed to dispatch calls to it."""
 
     __slots__ = ("call", "drains", "name", "parse", "parts", "select", "start", "unary", "urgent")
 
@@ -46,10 +46,10 @@ class Route:
         self.drains = isinstance(method, Bidi) and method.drains
         self.urgent = isinstance(method, Bidi) and method.urgent
         self.start = Kind.WATCHES if isinstance(method, Bidi) and method.watches else Kind.REQUESTS
-        """The queue in which a call waits to begin."""
+        """The scheduler queue in which a call of this method waits before it starts."""
         self.call: Callable[..., Any] = method.call
         self.parts = split_method(cast("Callable[..., Any]", method.call))
-        """The method as a `SplitMethod`. Only unary calls use it."""
+        """The method, divided into a step that starts the work and a step that builds the reply (unary calls only)."""
         self.select = method.call.select if isinstance(method.call, PerCaller) else None
         """Returns the `SplitMethod` for a caller. It is None if the method is the same for all callers."""
         self.parse: Callable[[bytes], Any] = method.request.FromString

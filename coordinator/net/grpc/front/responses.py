@@ -54,17 +54,17 @@ class FinalStatus:
 
     @property
     def trailers(self) -> bytes:
-        """The block that ends a response which has begun."""
+        """The header block (trailers) that ends a response whose initial headers were already sent."""
         return encode_block(self._fields)
 
     @property
     def trailers_only(self) -> bytes:
-        """The block that is the whole response ("Trailers-Only" in gRPC)."""
+        """The header block for a response that consists of nothing but this status ("Trailers-Only" in gRPC)."""
         return encode_block((*_CALL, *self._fields))
 
 
 class Refusal:
-    """The whole response to a call that reaches no method."""
+    """The encoded response to a call that is refused before any method runs."""
 
     __slots__ = ("block", "status")
 
@@ -74,7 +74,7 @@ class Refusal:
 
 
 def status_of_error(error: RequestError) -> FinalStatus:
-    """Returns the status for an error of a method or of the server; an error without a reason has no details."""
+    """Converts an error to a call's final status. Error details are attached only if `error.reason` is set."""
     details = status_details(error) if error.reason else b""
     return FinalStatus(error.status.value, error.message, details)
 

@@ -59,7 +59,7 @@ class Flushable(Protocol):
 
 
 class OpenConnection(Protocol):
-    """A connection as its server sees it, in any phase."""
+    """The operations that the server needs on every connection, even before its HTTP version is known."""
 
     @property
     def transport(self) -> asyncio.Transport | None:
@@ -75,11 +75,14 @@ class OpenConnection(Protocol):
         ...
 
     def close_if_idle(self, now: float, overdue: bool) -> None:
-        """Closes the connection if no call is in progress and its client has read the GOAWAY or is `overdue`."""
+        """Closes the connection if no call is in progress and its client has read the GOAWAY.
+
+        With `overdue`, the client need not have read the GOAWAY.
+        """
         ...
 
     def end_calls(self) -> None:
-        """Ends all calls with a status."""
+        """Ends all calls with an error which says that the server has stopped."""
         ...
 
     def abort(self) -> None:

@@ -44,7 +44,7 @@ class Users:
         self.connections = Connections(shares, limits.connections_max, "connections_max")
         self.calls = shares.pool(STREAMS, limits.streams_max)
         self._anonymous: OrderedDict[Connection, Calling] = OrderedDict()
-        """Connections without a login that may have calls."""
+        """The unauthenticated connections that have made a call, oldest first. Their calls may have ended since."""
 
     def identify(self, connection: Calling, call: Call) -> str | None:
         """Returns the user of a new call on a connection that has no user yet.
@@ -68,7 +68,7 @@ class Users:
         self._anonymous.pop(connection, None)
 
     def make_room_for_call(self, caller: Calling) -> bool:
-        """Closes the oldest connection without a login that has calls; returns whether there was one.
+        """Closes the oldest unauthenticated connection that has open calls, and returns whether it closed one.
 
         If that connection is `caller` itself, nothing is closed, and the result is False.
         """
