@@ -20,7 +20,7 @@ DNS_USER = "dns"
 class Zones:
     """The node's DNS zones, which gateways get through `Host.shared`.
 
-    A gateway that adds a zone must come before DNS in the list of gateways.
+    A gateway that adds a zone must be set up before the DNS gateway.
     """
 
     def __init__(self, host: Host) -> None:
@@ -29,15 +29,16 @@ class Zones:
         self.servers = partial(_member_addresses, host.node)
         ttls_s = own.dns_ttl_s, own.dns_negative_ttl_s
         self.first = Zone(self.catalog, read_domain(own.dns_domain), *ttls_s, self.servers)
-        """The zone that gets all queries.
+        """The first zone in a chain of zones. Every DNS query is passed to it.
 
-        To add a zone, assign it here, and let it pass the names that it does not serve to the previous zone.
+        To add a zone, assign it here, and make it forward queries for names outside its domain to the zone that was
+        here before.
         """
         self.first.note_lookup = self.catalog.note_dns_lookup
 
 
 def _member_addresses(node: Node) -> Sequence[bytes]:
-    """Returns the client addresses of all members, which are listed as name servers."""
+    """Returns the IP addresses at which clients reach the members. DNS lists them as the zone's name servers."""
     hosts = (
         split_address(member.client_address)[0]
         for member in node.members()

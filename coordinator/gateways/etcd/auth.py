@@ -98,7 +98,8 @@ class AuthService:
         self, call: Call, request: pb.AuthenticateRequest
     ) -> pb.AuthenticateResponse:
         """Returns a token for a user name and a password."""
-        # Catch up first: this member may not know yet that authentication is on, or that the password has changed.
+        # First catch up with the leader: this member may not know yet that authentication is on, or that the password
+        # has changed.
         await self._read(call)
         token = await self._logins.login(request.name, request.password)
         return pb.AuthenticateResponse(header=render.header(self._node), token=token)
@@ -118,7 +119,7 @@ class AuthService:
     def _changing(
         self, change: Callable[[Any], AccountChange]
     ) -> Callable[[Call, Any], Awaitable[Any]]:
-        """Returns a gRPC handler that converts a request with the function `change`, and proposes the result."""
+        """Returns a gRPC handler that builds an account change with `change(request)`, and commits it through Raft."""
 
         async def run(call: Call, request: Any) -> Any:
             return await self._change(call, request, change(request))

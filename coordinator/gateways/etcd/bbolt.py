@@ -10,8 +10,9 @@ A file consists of pages of 4 KiB, which refer to each other by number. All numb
     in a leaf   flags (4) offset (4) size of the key (4) size of the value (4); data: key value
     in a branch offset (4) size of the key (4) page (8); data: the first key below that page
 
-A page is filled up to 4 KiB, but a leaf always accepts one element and a branch two. If these are too large, the page
-continues in overflow pages. An element's offset is the distance from the element to its data.
+A page is filled up to 4 KiB, but a leaf always accepts its first element and a branch its first two, whatever their
+size. If those elements don't fit, the page continues in overflow pages. An element's offset is the distance from the
+element to its data.
 
 Trees are written from their leaves up, so only one page of each level is in memory.
 """

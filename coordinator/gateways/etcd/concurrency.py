@@ -40,7 +40,10 @@ TTL_S = 60
 """If a caller passes no lease, the server grants one with this TTL. The server does not renew that lease."""
 
 CLEANUP_S = 5.0
-"""How long to try to delete the key of a caller that has disconnected. If that fails, the key ends with its lease."""
+"""How long to try to delete the key of a caller that has disconnected.
+
+If that fails, the key is deleted when its lease ends.
+"""
 
 _cleanups: set[asyncio.Task[None]] = set()
 """References to background tasks, which would be garbage collected otherwise."""
@@ -91,7 +94,7 @@ async def propose(node: Node, write: Write, deadline: float) -> Outcome:
 async def enqueue(
     node: Node, name: bytes, lease: int, value: bytes, deadline: float
 ) -> tuple[KeyValue, int, int]:
-    """Creates the key of a caller, unless it exists; returns the key, its lease and the revision."""
+    """Adds the caller's key to the queue unless it is there. Returns the key, its lease id and the store's revision."""
     if not lease:
         lease, _ = await open_session(node, 0, TTL_S, deadline)
     key = queue_prefix(name) + b"%x" % lease
@@ -120,7 +123,7 @@ async def wait_for_turn(node: Node, name: bytes, mine: KeyValue) -> bool:
     everyone = with_prefix(prefix)
     while (older := _next_older(node, everyone, mine)) is not None:
         await wait_for_end(node, older)
-    # Catch up before checking the key: the caller's lease may have ended while this member was cut off.
+    # Catch up with the leader before checking the key: the caller's lease may have ended while this member was cut off.
     deadline = node.timing.deadline()
     await node.read(local=False, min_revision=0, deadline=deadline)
     kv = node.state.get(mine.key)

@@ -32,7 +32,7 @@ COMPACTED_REVISION = -1
 SHORT_BYTES = 0x80
 """Protobuf encodes the length of a field in one byte if the field is shorter than this."""
 FIELD_BYTES, FLAG_BYTES = 2, 2
-"""The encoded sizes of a short field's tag and length, and of a boolean field that is set."""
+"""In protobuf, a short field's tag and length take `FIELD_BYTES`, and a whole field that is true takes `FLAG_BYTES`."""
 
 Interval = tuple[bytes, bytes | None]
 """A range of keys as (inclusive start, exclusive end). An end of None means that there is no upper bound."""
@@ -128,7 +128,7 @@ def delete(request: pb.DeleteRangeRequest) -> DeleteRange:
 
 
 class Converter:
-    """The conversions and checks that depend on limits."""
+    """Checks requests against the node's configured limits, and converts transactions."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -144,7 +144,7 @@ class Converter:
             raise errors.request_too_large()
 
     def txn(self, request: pb.TxnRequest, oldest_revision: int = 0) -> Txn:
-        """Returns the operation for a transaction. Its ranges can't read revisions before `oldest_revision`."""
+        """Returns the operation for a transaction. Reads in it fail at revisions before `oldest_revision`."""
         self._check_txn(request, 0, min(self._limits.txn_depth_max, DEPTH_MAX))
         check_duplicate_keys(request)
         return self._txn(request, oldest_revision, outermost=True)
@@ -193,7 +193,8 @@ class Converter:
 def compare(request: pb.Compare) -> Compare | None:
     """Converts a condition of a transaction. Returns None if the condition always holds.
 
-    In etcd, a condition with an unknown `result` holds, and an unknown `target` equals any value.
+    In etcd, a condition holds if its operator (the field `result`) is unknown. If its `target` is unknown, the two
+    sides of the comparison count as equal.
     """
     operator = _OPERATORS.get(request.result)
     if operator is None:
@@ -212,7 +213,7 @@ def compare(request: pb.Compare) -> Compare | None:
 
 
 def check_duplicate_keys(request: pb.TxnRequest) -> None:
-    """Raises EtcdError if a transaction may change a key twice. Like etcd, it ignores the stored keys.
+    """Raises EtcdError if a transaction may change a key twice. As in etcd, only the request is examined.
 
     A branch must not put a key twice, or put a key that it deletes. This includes the operations of nested
     transactions. The two branches of a nested transaction may put the same key, because only one of them runs. Deletes

@@ -1,8 +1,8 @@
 """Writes a snapshot of the state as a database of etcd 3.4, which later versions can read too.
 
-The bucket `key` contains every version since compaction, ordered by revision. `lease` contains the sessions, `meta`
-contains the compacted revision, and the `auth…` buckets contain users and roles. `cluster` and `members…` are empty,
-because a restored etcd is a new cluster.
+The bucket `key` contains every version of each key since the last compaction, ordered by revision. `lease` contains the
+sessions, `meta` contains the compacted revision, and the `auth…` buckets contain users and roles. `cluster` and
+`members…` are empty, because a restored etcd is a new cluster.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ def compacted_revision(head: Head) -> int:
 def write_database(state: FrozenState, file: IO[bytes], index: int, term: int) -> Iterator[Step]:
     """Yields the steps that write a database into an empty file.
 
-    Advance the iterator on the event loop, because it reads a page of the state. Call each step on another thread
-    before you take the next step. `index` and `term` identify the last log entry that was applied to the state.
+    Advance the iterator on the event loop, because that reads the next part of the state. Call each step on another
+    thread before you take the next step. `index` and `term` identify the last log entry that was applied to the state.
     """
     writer = BboltWriter(file)
     yield partial(writer.open_bucket, b"key")
@@ -124,7 +124,7 @@ def _write_keys(writer: BboltWriter, state: FrozenState) -> Iterator[Step]:
 
 
 class _CompactedKeys:
-    """Sorts the keys as of the last compaction: they are read in key order, but must be written in revision order.
+    """Sorts the keys that existed at the last compaction by revision, which is the order that etcd's file needs.
 
     A reference to each key stays in memory until the keys are written.
     """
@@ -137,7 +137,7 @@ class _CompactedKeys:
         self._replacing = replacing
         self._replaced: set[bytes] | None = None
         self._pages: list[list[KeyValue]] = []
-        """The added keys. Each page is sorted by ascending `mod_revision`."""
+        """The added keys. Each call of `add` appends one list (a page), sorted by ascending `mod_revision`."""
         self._sorted: Iterator[KeyValue] | None = None
         self._last = (0, 0)
         self.complete = False
@@ -151,7 +151,7 @@ class _CompactedKeys:
         self._pages.append(sorted((kv for kv in kvs if kv.key not in replaced), key=_mod_revision))
 
     def write_some(self, writer: BboltWriter) -> None:
-        """Writes the next page of keys. Call this only after all keys have been added."""
+        """Writes the next batch of keys. Call this only after all keys have been added."""
         if self._sorted is None:
             # Merge the sorted pages, because one large `sort` would block other threads for too long.
             self._sorted = merge(*self._pages, key=_mod_revision)
@@ -168,7 +168,7 @@ class _CompactedKeys:
 
 
 def _pages(batches: Iterable[Batch]) -> Iterator[list[Change]]:
-    """Yields the changes in pages; a revision may continue on the next page."""
+    """Yields the changes in lists of limited size. The changes of one revision may span several lists."""
     page: list[Change] = []
     size = 0
     for batch in batches:
@@ -194,7 +194,7 @@ def _change(change: Change) -> tuple[bytes, bytes]:
 
 
 def _lease(session: Session) -> tuple[bytes, bytes]:
-    """Returns a `leasepb.Lease`, with its id and TTL in seconds."""
+    """Returns a session's database key and value. The value is a `leasepb.Lease` with the id and the TTL in seconds."""
     ttl_s = -(-session.ttl_ms // 1000)
     return _NUMBER.pack(session.id), varint_field(1, session.id) + varint_field(2, ttl_s)
 
@@ -224,7 +224,7 @@ def _permission(permission: Permission) -> bytes:
     message = auth_pb2.Permission(
         permType=_ACCESS[permission.access],
         key=permission.key,
-        # A range without an upper bound has an empty end here, and a zero byte as its end in etcd.
+        # We mark a range without an upper bound by an empty `end`, whereas etcd marks it by a zero byte.
         range_end=b"" if end is None else end or b"\0",
     )
     return message.SerializeToString()

@@ -1,6 +1,7 @@
 """The errors of etcd's API. Clients match their status codes and texts, so both must be exactly those of etcd.
 
-etcd defines these errors in the package `rpctypes` of its client library. We add `reason` and `details`.
+etcd defines these errors in the package `rpctypes` of its client library. Our exceptions also have the attributes
+`reason` and `details`, which etcd's errors lack.
 """
 
 from __future__ import annotations

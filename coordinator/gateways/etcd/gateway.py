@@ -45,7 +45,7 @@ def setup(host: Host) -> None:
 
 
 class EtcdGateway:
-    """etcd's services on this node. They use the node's revisions, and leases are sessions."""
+    """Builds etcd's gRPC services. etcd's revisions map to the node's revisions, and its leases to sessions."""
 
     def __init__(self, node: Node, logins: Logins, *, encrypted: bool = False) -> None:
         """`node` must have the right to read all keys. `encrypted` says whether the members' client ports use TLS."""

@@ -15,7 +15,7 @@ from coordinator.node.health.freshness import NotCurrent
 from coordinator.node.interface import Node
 
 REQUIRE_LEADER = "hasleader"
-"""The metadata key of calls that should fail if there is no leader."""
+"""The gRPC metadata key with which a client asks that its call fail if the cluster has no leader."""
 
 
 def _go_name(status: Status) -> str:
@@ -30,7 +30,7 @@ def _requires_leader(call: Call) -> bool:
 
 
 def waits_while_stale(call: Call) -> bool:
-    """Returns whether a stream or a waiting call continues while there is no leader.
+    """Returns whether a stream or a blocking call, such as Lock, continues while there is no leader.
 
     As in etcd, it continues unless the client requires a leader. Many clients rely on this, and would not retry a call
     that failed.
@@ -39,7 +39,7 @@ def waits_while_stale(call: Call) -> bool:
 
 
 def translate_refusal(error: RequestError, call: Call) -> RequestError:
-    """Returns etcd's error for a call that the gateway's `Host` refuses or ends."""
+    """Returns etcd's error for a call that the server refuses or aborts outside the method's handler."""
     if not isinstance(error, NotCurrent):
         return errors.translate(error)
     # Prefer the error "request timed out", because clients then try another endpoint. They pass "no leader" on to the
@@ -54,7 +54,7 @@ class Interceptor:
     def __init__(self, node: Node) -> None:
         self._node = node
         self.handled: Counter[tuple[str, str, str, str]] = Counter()
-        """The number of finished calls, by kind, service, method and status."""
+        """The number of finished calls, by gRPC call type (such as unary), service, method and status."""
         self._streamed = False
 
     def has_served(self) -> bool:
@@ -62,14 +62,15 @@ class Interceptor:
         return self._streamed or bool(self.handled)
 
     def wrap(self, service: Service) -> Service:
-        """Returns a service with wrapped methods."""
+        """Returns a copy of a service whose methods count their calls and raise etcd's errors."""
         methods = tuple(
             replace(m, call=self._unary(service.name, m))
             if isinstance(m, Unary)
             else replace(m, call=self._bidi(service.name, m))
             for m in service.methods
         )
-        # Our descriptors of etcd's messages have another package name, so reflection would not help clients.
+        # Leave the service out of gRPC reflection: our protobuf descriptors have a different package name from etcd's,
+        # so clients could not use them.
         return Service(service.name, methods, described=False)
 
     def _counted(

@@ -28,7 +28,7 @@ TOKEN = "token"
 VALUES_MAX = 256
 """The maximum number of JSON values in a message, apart from the operations of a transaction."""
 VALUES_PER_OPERATION = 16
-"""The number of JSON values allowed for each operation of a transaction. A range with all its fields has 15."""
+"""The number of JSON values allowed for each operation of a transaction. A range request has at most 15."""
 
 _TEXT = rb'(?:[^"\\]++|\\.)*+'
 _IN_TEXT = re.compile(_TEXT, re.DOTALL)
@@ -88,7 +88,7 @@ def to_json(message: Any, kind: type[Any]) -> dict[str, Any]:
 
 
 class JsonCall:
-    """One call; implements `rpc.Call`."""
+    """Presents an HTTP request as a gRPC call; implements `rpc.Call`."""
 
     def __init__(self, request: web.Request) -> None:
         self._request = request
@@ -100,7 +100,7 @@ class JsonCall:
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """The metadata in the headers."""
+        """The call's gRPC metadata, taken from the HTTP headers."""
         found = {
             name.lower().removeprefix(METADATA_PREFIX): value
             for name, value in self._request.headers.items()
@@ -122,7 +122,7 @@ class JsonCall:
 
 
 class ObjectTooLarge(ValueError):
-    """An object has too many bytes or values."""
+    """Raised if a JSON object in a request has too many bytes or contains too many values."""
 
 
 class InvalidJson(ValueError):
@@ -162,7 +162,7 @@ class ObjectSplitter:
             raise ObjectTooLarge(f"a message is larger than {size_text(self._size_max)}")
 
     def _scan(self, byte: int) -> bool:
-        """Processes a byte that was not skipped; returns whether it ends an object."""
+        """Processes a brace, a quote or a stray byte between objects; returns whether it ends a top-level object."""
         if byte == ord("{"):
             self._opened = self._opened + 1 if self._depth else 1
             self._depth += 1
@@ -252,7 +252,7 @@ class JsonStream(JsonCall):
 
 
 def _error_line(error: RequestError) -> dict[str, Any]:
-    """Returns the error at the end of a stream that has already sent a reply."""
+    """Returns an error as JSON, for the last line of a stream that fails after it has sent a reply."""
     status = HTTP_STATUS[error.status]
     known = status != CLIENT_CLOSED_REQUEST
     return {

@@ -1,4 +1,4 @@
-"""etcd's JSON gateway: each method of the gRPC services has paths that accept JSON by POST."""
+"""etcd's JSON gateway: clients call the gRPC methods by posting JSON to HTTP paths."""
 
 from __future__ import annotations
 
@@ -285,7 +285,7 @@ def _without_web_pages(answer: Route) -> Route:
 
 
 def _only_request_error(group: BaseExceptionGroup[BaseException]) -> RequestError:
-    """Returns the RequestError in a group that a task group raised; raises the group if it has another cause."""
+    """Returns the RequestError in an exception group; re-raises the group if its first error is not one."""
     inner: BaseException = group
     while isinstance(inner, BaseExceptionGroup):
         inner = inner.exceptions[0]

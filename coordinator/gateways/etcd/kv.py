@@ -170,7 +170,7 @@ class KVService:
     async def txn(
         self, call: Call, request: pb.TxnRequest | TooDeeplyNested
     ) -> pb.TxnResponse | LargeReply:
-        """Runs a transaction. A read-only transaction does not go through the log."""
+        """Runs a transaction. A read-only transaction does not go through the Raft log."""
         if isinstance(request, TooDeeplyNested):
             raise errors.too_many_ops()
         txn = self._convert.txn(request, ranges.oldest_revision(self._node))
@@ -247,7 +247,7 @@ def _keys(result: TxnResult | RangeResult | PutResult | DeleteResult) -> Iterato
 
 
 def _has_more(result: TxnResult | RangeResult | PutResult | DeleteResult) -> bool:
-    """Returns whether a range in a result has left out keys."""
+    """Returns whether any range read in a result was truncated."""
     if isinstance(result, TxnResult):
         return any(map(_has_more, result.responses))
     return isinstance(result, RangeResult) and result.more

@@ -60,7 +60,8 @@ class _Micro(msgspec.Struct):
 
 def _address(service: str, id: str, value: bytes) -> Registration:
     # Use the address as the id, because it is stable. go-zero's keys end with the lease id, which changes when the
-    # instance registers again. Under such an id, the instance would lose a state that an operator has set for it.
+    # instance registers again. If the instance's id changed too, a state that an operator has set for the instance
+    # would be lost.
     found = _split(value.decode())
     host = f"[{found.host}]" if ":" in found.host else found.host
     return _instance(service, f"{host}:{found.port}", [found], {})
@@ -79,7 +80,7 @@ def _kratos(service: str, id: str, value: bytes) -> Registration:
     found = _decode(value, _Kratos)
     addresses = [_split(each) for each in found.endpoints]
     instance = _instance(service, id, addresses, found.metadata or {}, found.version)
-    # Kratos reads the weight as a signed 64-bit number, and takes its default for any other text.
+    # Kratos reads the weight as a signed 64-bit number, and uses its default weight if the text is not such a number.
     text = instance.metadata.get("weight", "")
     weight = int(text) if re.fullmatch(r"[+-]?[0-9]{1,19}", text) else KRATOS_WEIGHT_DEFAULT
     return msgspec.structs.replace(instance, weight=min(max(weight, 0), WEIGHT_MAX))
@@ -124,7 +125,7 @@ def _split(text: str) -> _Address:
         if len(text) > ADDRESS_LENGTH_MAX or any(map(str.isspace, text)):
             raise ValueError
         url = urlsplit(text if "://" in text else f"//{text}")
-        # Older versions of Kratos mark TLS in the query.
+        # Older versions of Kratos mark a TLS endpoint with `?isSecure=true` in its URL.
         scheme = url.scheme + "s" * (url.query == "isSecure=true" and url.scheme[-1:] != "s")
         port = _DEFAULT_PORTS.get(scheme) if url.port is None else url.port
         if not url.hostname or not port or (not url.scheme and url.netloc != text):
@@ -141,7 +142,8 @@ def _instance(
     main = addresses[0]
     named = (each for each in reversed(addresses) if each.scheme and each.host == main.host)
     if version and not is_label(version):
-        # The catalog's field can't hold a version such as 1.2.0+build5, so the metadata keeps the exact text.
+        # The `version` field of a registration can't hold a version such as 1.2.0+build5, so the metadata keeps the
+        # exact text.
         metadata = {"version": version, **metadata}
         version = "".join(each if is_label(each) else "_" for each in version[:VERSION_LENGTH_MAX])
     return Registration(

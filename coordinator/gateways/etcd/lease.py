@@ -60,7 +60,7 @@ class LeaseService:
         return deadline_of(call, self._node.timing)
 
     async def grant(self, call: Call, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
-        """Opens a session with the client's id or a random one."""
+        """Opens a session with the lease id in the request, or with a random id if that is 0."""
         if request.TTL > TTL_S_MAX:
             raise errors.lease_ttl_too_large()
         ttl_s = max(request.TTL, TTL_S_MIN)
@@ -105,7 +105,7 @@ class LeaseService:
         node, deadline = self._node, self._deadline(call)
         id = session_id(request.ID)
         (renewal,) = await node.keep_alive([id], deadline, [ONLY_LOOK])
-        # Catch up with the leader, because this member may not have applied the session yet.
+        # Catch up with the leader, because this member may not know of a newly opened session yet.
         await node.read(local=False, min_revision=0, deadline=deadline)
         session = node.state.session(id)
         header = render.header(node)
@@ -145,8 +145,8 @@ async def open_session(node: Node, lease: int, ttl_s: int, deadline: float) -> t
 
     `lease` is the id to use. If it is 0, a random id is chosen.
     """
-    # Refuse leases during a NOSPACE alarm. The node would not do so: it still accepts small sessions, because clients
-    # of the native API need a session to delete keys.
+    # Refuse leases during a NOSPACE alarm. This needs a check here: the node itself still lets sessions be opened,
+    # because clients of the native API need a session to delete keys.
     if "NOSPACE" in map(alarm_name, etcd_alarms(node)):
         raise errors.no_space()
     if node.state.session_count >= node.limits.sessions_max:

@@ -38,8 +38,8 @@ _ALARMS = {
 }
 """Maps the node's kinds of alarms to etcd's.
 
-The other kinds don't mean that a member is unhealthy. They are left out, because any alarm would make etcd's health
-check fail.
+The kinds that are not listed here don't mean that a member is unhealthy. They are left out, because any alarm would
+make etcd's health check fail.
 """
 _RAISED = {pb.NOSPACE: AlarmKind.RAISED_NO_SPACE, pb.CORRUPT: AlarmKind.RAISED_CORRUPT}
 """The alarms that clients can raise."""

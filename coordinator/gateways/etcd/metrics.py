@@ -1,4 +1,7 @@
-"""Metrics under etcd's names, so that dashboards for etcd work. Metrics without a counterpart here are missing."""
+"""Exports the node's metrics under etcd's names, so that dashboards for etcd work.
+
+An etcd metric is omitted if this server has no equivalent.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ class EtcdCollector(Collector):
     """Reads the node's current values at each scrape."""
 
     def __init__(self, node: Node, measures: Measures, handled: Handled) -> None:
-        """`handled` has the number of finished calls, by kind, service, method and status."""
+        """`handled` has the number of finished calls, by gRPC call type (such as unary), service, method and status."""
         self._node = node
         self._measures = measures
         self._handled = handled

@@ -68,7 +68,10 @@ async def read(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResu
 
 
 def check_streamed(query: Range) -> None:
-    """Raises RequestError if a range is sorted or filtered. `stream` would have to read all keys first for that."""
+    """Raises RequestError if a query sorts or filters its keys, which `stream` does not support.
+
+    To sort or filter, `stream` would have to read all keys before it yields any.
+    """
     if sorts(query):
         raise errors.not_streamed("custom sort orders")
     if selects(query):
@@ -78,8 +81,8 @@ def check_streamed(query: Range) -> None:
 async def stream(node: Node, query: Range) -> AsyncIterator[tuple[RangeResult, int | None]]:
     """Yields the result of a range in parts. Raises EtcdError.
 
-    The last part has `more` and `count`, and comes with the revision of the store when the read began. All parts show
-    the same revision.
+    The last part has `more` and `count`, and comes with the revision of the store when the read began. All parts are
+    read at the same revision.
     """
     if 0 < query.revision < oldest_revision(node):
         raise errors.compacted()
@@ -101,7 +104,7 @@ async def stream(node: Node, query: Range) -> AsyncIterator[tuple[RangeResult, i
 
 
 class _Compacted(Exception):
-    """The revision was compacted while it was read."""
+    """Raised if compaction discards the revision at which a range is being read."""
 
 
 def _count(node: Node, query: Range, revision: int) -> int:
@@ -171,7 +174,7 @@ class _Reply:
 
 
 async def _arranged(kvs: list[KeyValue], query: Range, slicer: TimeSlicer) -> list[KeyValue]:
-    """Sorts keys as the query requests, and applies its limit. A long list is sorted in runs, which are then merged."""
+    """Sorts keys as the query requests, and applies its limit. A long list is sorted in chunks, and then merged."""
     limit = query.limit or len(kvs)
     if len(kvs) <= RUN_KEYS or not sorts(query):
         arrange(kvs, query)

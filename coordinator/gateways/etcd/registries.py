@@ -1,7 +1,7 @@
-"""Copies the instances of etcd-based registries into the catalog.
+"""Copies service instances that frameworks such as go-zero register as etcd keys into the service catalog.
 
 An operator configures each registry with an entry: a key below `/system/registries/` whose value names the registry's
-key prefix and layout.
+key prefix and its layout (the format in which it stores instances).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ REASON_LENGTH_MAX = 400
 _RESERVED = ((b"", ROOT), (b"", b"/system/"))
 """The reserved prefixes, which a registry's prefix must not overlap.
 
-Each pair is (entry key, prefix), as for configured registries, but the entry key is empty.
+Each prefix is paired with the key that configures it. No key configures a reserved prefix, so that part is empty.
 """
 
 
@@ -50,10 +50,10 @@ class Registries:
         self._node = system.node
         self._mirror = Mirror("etcd", lambda user: host.acting_as(user).node, system.catalog)
         self._ignored: dict[bytes, str] = {}
-        """The entries that have no effect, each with the reason."""
+        """Maps each ignored key below `/system/registries/` to the reason why it is ignored."""
 
     async def run(self) -> None:
-        """Runs the mirror until cancelled, and restarts it whenever the entries change."""
+        """Runs the mirror until cancelled, and restarts it whenever the configured registries change."""
         try:
             with follow_prefix(self._node, with_prefix(REGISTRIES)) as entries:
                 await entries.changed()

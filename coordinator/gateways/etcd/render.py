@@ -28,7 +28,7 @@ _ONE = varint_field(4, 1)
 
 @lru_cache(maxsize=16)
 def _encoded_constants(cluster_id: int, member_id: int, term: int) -> bytes:
-    """Returns the encoded fields that rarely change between headers."""
+    """Encodes the fields of a reply's header that rarely change: all except the revision."""
     header = mvcc_pb2.ResponseHeader(cluster_id=cluster_id, member_id=member_id, raft_term=term)
     return header.SerializeToString()
 

@@ -56,8 +56,8 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
                 and writes_earlier
                 and found.header.revision == response.header.revision
             ):
-                # The range stays truncated: it ran between two writes of the transaction, and no revision has that
-                # state.
+                # Leave the result truncated. This read ran between two writes of the transaction, and that intermediate
+                # state has no revision at which it could be read again.
                 continue
             query = msgspec.structs.replace(query, revision=found.header.revision)
         try:

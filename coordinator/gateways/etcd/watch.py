@@ -74,7 +74,7 @@ class WatchService:
 
 
 class _StreamHandler:
-    """One stream with its watches."""
+    """Serves one gRPC stream: creates and cancels its watches, and sends their events."""
 
     def __init__(self, node: Node, stream: WatchStream) -> None:
         self._node = node
@@ -159,7 +159,7 @@ class _StreamHandler:
         self._options[watch_id] = _WatchOptions(
             request.prev_kv, request.fragment, request.progress_notify
         )
-        # `created` must be the first message of the watch, and has the present revision.
+        # The first message for a watch must confirm its creation, and carries the store's current revision.
         await self._send(watch_id, revision, created=True)
 
     async def _deny(self, request: pb.WatchCreateRequest) -> None:
@@ -224,7 +224,10 @@ class _StreamHandler:
     async def _send_batches(
         self, watch_id: int, options: _WatchOptions, delivery: list[MatchedBatch]
     ) -> None:
-        """Sends batches in messages of a limited size. A revision is split only if the client accepts fragments."""
+        """Sends events in messages of a limited size.
+
+        The events of one revision (a batch) are split across messages only if the client accepts fragments.
+        """
         if watch_id == FIRST_ID and not options.fragment:
             whole = self._shared_message(delivery, options.prev_kv)
             if whole is not None:
@@ -254,7 +257,8 @@ class _StreamHandler:
     def _shared_message(self, delivery: list[MatchedBatch], prev_kv: bool) -> EncodedMessage | None:
         """Returns a cached message for the watch with FIRST_ID, or None if the events don't fit into one message.
 
-        Many streams have only this watch, so streams that get the same events can share the encoded message.
+        A message contains its watch id. On many streams, the only watch has FIRST_ID, so streams that get the same
+        events can share the encoded message.
         """
         # Cache the message on the last batch. Watches that share this batch also share the batches before it, so the
         # number of batches identifies the message's events.
@@ -306,9 +310,9 @@ class _StreamHandler:
     def _current(self, watcher: Watcher) -> bool:
         """Returns whether a watch may be told that it is up to date with this member's revision.
 
-        The watch must have no unsent events, and must not start in the future. A future start is possible if the client
-        got that revision from a member that is ahead. To that client, this member's revision would look like a step
-        back.
+        The watch must have no unsent events, and its start revision must not be beyond this member's next revision. It
+        can be beyond it if the client got that revision from a member that is ahead. To that client, this member's
+        revision would look like a step back.
         """
         return watcher.idle and watcher.next_revision <= self._node.state.revision + 1
 

@@ -1,6 +1,7 @@
 """Remembers the ranges that clients read or delete in one call, to warn before such a range outgrows a limit.
 
-Many programs read a whole range only when they start. The range then grows unnoticed, and the next start fails.
+Many programs read a whole range only when they start. If the range outgrows the size limit of a reply while such a
+program runs, nobody notices until the program fails to restart.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ BOUNDS_SIZE_BYTES_MAX = 1024
 SAMPLED_KEYS = 4_096
 """The total number of keys that are sampled to estimate the sizes of all ranges."""
 REPORTED_SHARE = 0.8
-"""A range is reported once it has reached this fraction of its limit."""
+"""Warn about a range once it has reached this fraction of what one call may read or delete."""
 REPORTED_MAX = 5
 ALL = Selector(b"", b"")
 

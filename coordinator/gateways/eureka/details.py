@@ -39,7 +39,7 @@ OptionalField = Literal[
 
 
 class Details(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """The fields that an instance has registered, besides its names, its metadata and its status."""
+    """The fields of a Eureka registration, except the application name, instance id, metadata and status."""
 
     host_name: Text
     ip_address: Text

@@ -37,7 +37,8 @@ class ListedInstance(msgspec.Struct, gc=False):
     def of(cls, state: State, instance: Instance, *, last_resort: bool = False) -> ListedInstance:
         """`last_resort` means that the service has no healthy instance.
 
-        Spare instances (see `Instance.spare`) that had reported UP are then listed as UP, so that clients try them.
+        In that case, an unhealthy instance is listed as UP so that clients try it, provided that it qualifies as a
+        fallback (see `Instance.spare`) and had itself reported UP.
         """
         own = own_details(instance)
         details = permitted(state, instance, own or derived_details(instance))
@@ -56,7 +57,10 @@ class ListedInstance(msgspec.Struct, gc=False):
         return texts[field].split(",") if field in texts else []
 
     def encoded(self, format: Format, action: str) -> tuple[bytes, bytes]:
-        """Returns the encoded instance in two parts: its cached fields, and the ending that names `action`."""
+        """Returns the encoded instance in two parts: its cached fields, and the closing bytes.
+
+        The closing bytes contain `action`, which tells clients whether the instance was added, modified or deleted.
+        """
         found = self._encoded.get(format.media_type)
         if found is None:
             found = self._encoded[format.media_type] = format.instance(self._fields())

@@ -1,4 +1,4 @@
-"""Encodes replies in JSON and XML, from parts, so that each instance is encoded only once."""
+"""Encodes replies as JSON or XML. Replies are assembled from reusable parts, so each instance is encoded only once."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ Around = tuple[bytes, bytes]
 
 
 class Format(Protocol):
-    """A format of replies."""
+    """An encoder of replies for one media type: JSON or XML."""
 
     media_type: str
     endings: Mapping[str, bytes]
-    """For each of the ACTIONS, the bytes that complete the result of `instance`."""
+    """Maps each action, such as ADDED, to the closing bytes to append to what the method `instance` returns."""
     separator: bytes
     """The bytes between two instances, or two applications."""
 

@@ -1,4 +1,4 @@
-"""Eureka's REST API over the catalog, on the client port and at `eureka_address`."""
+"""Serves Eureka's REST API from the service catalog, on the client port and at `eureka_address`."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ class EurekaApi:
 
     async def _read(self, request: web.Request, caller: Caller, question: Question) -> web.Response:
         format = JSON if "json" in request.headers.get(hdrs.ACCEPT, "") else XML
-        # Eureka's clients expect compression only for the full registry and for the delta.
+        # Eureka's clients expect compression only for the full registry and for the list of recent changes (the delta).
         compressed = question.kind in ("all", "delta") and bool(
             _GZIP.search(request.headers.get(hdrs.ACCEPT_ENCODING, ""))
         )
@@ -131,7 +131,10 @@ class EurekaApi:
 
 
 def _segments(request: web.Request) -> list[str]:
-    """Returns the path's segments after the prefix. Ignores trailing and doubled slashes, which clients send."""
+    """Returns the path's segments after `/eureka` or `/eureka/v2`.
+
+    Ignores trailing and doubled slashes, which clients send.
+    """
     try:
         path = request.rel_url.raw_path
         parts = [unquote(part, errors="strict") for part in path.split("/") if part]

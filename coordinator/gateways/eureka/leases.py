@@ -79,7 +79,7 @@ class Probing(NamedTuple):
 
 
 class _Stored:
-    """Reads and writes the definition key and the state key of one instance."""
+    """Reads and writes the two keys of an instance: its definition (the registered fields) and its state."""
 
     def __init__(self, app: str, id: str) -> None:
         self.app = app
@@ -88,7 +88,7 @@ class _Stored:
             self.keys = definition_key(app, id), state_key(app, id)
 
     def instance(self, found: writes.Found) -> Instance | None:
-        """Parses the instance from the given versions of its keys. Its state does not include check results."""
+        """Parses the instance from the two keys in `found`. The instance's state ignores health check results."""
         definition, state = found
         if definition is None:
             return None
@@ -103,7 +103,10 @@ class _Stored:
     async def write(
         self, node: Node, puts_for: Callable[[writes.Found], tuple[Put, ...]], deadline: float
     ) -> None:
-        """Atomically writes the puts that `puts_for` makes from the current keys. Skips puts that change nothing."""
+        """Calls `puts_for` with the instance's current keys, and atomically writes the puts that it returns.
+
+        Puts that would change nothing are skipped.
+        """
 
         def make(found: writes.Found) -> Txn:
             present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
@@ -183,8 +186,8 @@ def _overridden(
         return None
     if report.standing.status == STARTING != before.status:
         return None  # The program has restarted.
-    # A restart changes `dirty_ms`. But some clients also change it whenever they register again, so a new value does
-    # not prove a restart.
+    # `dirty_ms`, the client's timestamp of its last change, changes when the program restarts. But some clients also
+    # change it whenever they register again, so a new value does not prove a restart.
     own = (parse_object(run.definition.kv.value) or {}).get("own")
     unchanged = isinstance(own, dict) and own.get("dirty_ms") == report.details.dirty_ms
     if runs.state_kept(None, run, uncertain=not unchanged and before.override != DOWN) is None:
@@ -200,7 +203,7 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
     standing, details = standing_of(before.state), own_details(before)
     if details is not None:
         if report.dated and details.dirty_ms > report.details.dirty_ms:
-            # A newer registration has overtaken this request, so keep the stored fields.
+            # The stored registration is newer than this delayed request, so keep the stored fields.
             details = permitted(node.state, before, details)
             return report._replace(
                 standing=standing, metadata=dict(before.metadata), details=details
@@ -269,7 +272,8 @@ async def renew(node: Node, app: str, id: str, dirty_ms: int, deadline: float) -
     """Keeps a lease alive, without a write. `dirty_ms` is the `lastDirtyTimestamp` that the instance has sent."""
     stored = _Stored(app, id)
     if not await _renewed(node, stored, dirty_ms, deadline):
-        # Catch up and retry: this member may not have applied yet what the instance wrote through another member.
+        # Catch up with the leader and retry: this member may not have applied yet what the instance wrote through
+        # another member.
         await node.read(local=False, min_revision=0, deadline=deadline)
         if not await _renewed(node, stored, dirty_ms, deadline):
             raise stored.missing()
@@ -361,7 +365,8 @@ async def add_metadata(
             )
             raise RequestError(Status.ABORTED, "OTHER_INTERFACE", message)
         # Virtual addresses are checked against the rights of the user who last wrote the instance, which will now be
-        # the caller. Drop the addresses that were forbidden so far, so that this write can't activate them.
+        # the caller. Drop the addresses that the previous writer may not use, or the caller's rights could make them
+        # valid.
         metadata, details = {**instance.metadata, **pairs}, permitted(node.state, instance, details)
         report = Report(app, instance.full_id, Standing(UP), metadata, details)
         definition, _ = _puts(node, report, instance.check_definitions)

@@ -29,7 +29,7 @@ class RecentChange(NamedTuple):
     created: bool
     """Whether the change has created the instance, which may have existed and been deleted before."""
     definition: KeyValue | None
-    """The last definition that was replaced or deleted. It is needed to list a deleted instance in the delta."""
+    """The instance's definition key before it was last replaced or deleted, used to describe a deleted instance."""
     state: KeyValue | None
 
 
@@ -42,7 +42,7 @@ class RecentChanges:
         self._read = 0
         """The last revision that was read."""
         self._lost_ms = -1
-        """The time up to which changes may be missing."""
+        """Changes that were made up to this time may be missing from `changes`."""
         self.changes: OrderedDict[tuple[str, str], RecentChange] = OrderedDict()
         """The last change of each instance, by service and instance id. The oldest change comes first."""
 

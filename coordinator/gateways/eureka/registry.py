@@ -1,4 +1,4 @@
-"""Presents the catalog as Eureka's registry. Each reply shows a single revision, and is encoded once and cached.
+"""Presents the catalog as Eureka's registry. Each reply is a consistent snapshot, encoded once and cached.
 
 The registry is brought up to date when a client asks, so it costs nothing on a node without Eureka's clients. Only
 services that have changed are read again, and only instances that have changed are encoded again.
@@ -42,7 +42,7 @@ DELTA_MS = 180_000
 Eureka uses the same time.
 """
 DELTA_STEP_MS = 10_000
-"""The start of the delta is rounded down to a multiple of this time, so all members drop old changes together."""
+"""The delta's time window starts at a multiple of this interval, so all members drop old changes at the same time."""
 CACHE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 REPLY_OVERHEAD_BYTES = 512
 """The approximate memory that a cached reply takes besides its body and names."""
@@ -69,18 +69,18 @@ class Question(NamedTuple):
 class _Service(NamedTuple):
     revision: int
     accounts_revision: int
-    """The revision of the accounts against which the instances' virtual addresses were checked."""
+    """The revision of the users and roles when the permissions for the instances' virtual addresses were checked."""
     entries: dict[str, ListedInstance]
     statuses: Counter[str]
 
 
 class _Proxied(NamedTuple):
-    """A service that has proxies."""
+    """A service whose callers are directed to proxies instead of to its instances."""
 
     proxies: tuple[Instance, ...]
     instances: tuple[Instance, ...]
     listed: _Service
-    """The proxies, in the form in which they are listed in place of the instances."""
+    """The entries for the proxies, which replies list in place of the service's instances."""
 
 
 class Registry:
@@ -100,7 +100,7 @@ class Registry:
         self._revision = -1
         """The catalog revision that `_services` reflects, or -1 until an update is complete."""
         self._accounts_revision = 0
-        """The revision of the accounts against which `_update` checks the virtual addresses of all services."""
+        """The revision of the users and roles that `_update` uses to check permissions for virtual addresses."""
         self._replies: dict[Hashable, Body] = {}
         self._size_bytes = 0
         self._lock = TurnLock()
@@ -110,8 +110,8 @@ class Registry:
         self._slicer = TimeSlicer(SYSTEM)
         """Yields to the event loop during long work on the registry.
 
-        The time counts against the system's share instead of the requesting user's, because other users also wait for
-        this work.
+        The scheduler charges the time of this work to the system instead of the requesting user, because other users
+        also wait for this work.
         """
 
     async def reply(
@@ -277,7 +277,7 @@ class Registry:
     async def _delta(
         self, services: dict[str, _Service], shows: Callable[[str], bool], actions: dict[int, str]
     ) -> Listed:
-        """Returns the instances that have changed, and records the kind of each change in `actions`."""
+        """Returns the recently changed instances, and records the kind of each change in `actions`."""
         now_ms = self._node.clock.now_ms()
         since_ms = _delta_start_ms(now_ms)
         await self._recent.advance(self._revision, since_ms, now_ms)

@@ -155,7 +155,7 @@ def _number(fields: Fields, name: str, default: int) -> int:
 
 
 def read_number(name: str, text: str) -> int:
-    """Returns the whole number in a field or parameter. Raises RequestError."""
+    """Parses `text`, the value of the field or parameter `name`, as an integer. Raises RequestError."""
     if not _NUMBER.fullmatch(text) or not text.isascii():
         raise invalid(name, "is not a whole number")
     return int(text.strip())

@@ -1,8 +1,8 @@
 """Eureka's statuses and status overrides, and how they are stored in the state key of an instance.
 
-An override is a status that an operator imposes on an instance. It is stored in the note of the instance's state, so
-setting the state through another API replaces it. If an operator takes the instance out of service through another API,
-Eureka's clients see that as an override.
+An override is a status that an operator imposes on an instance. It is stored in `note`, the free-text field of the
+instance's state, so setting the state through another API replaces it. If an operator takes the instance out of service
+through another API, Eureka's clients see that as an override.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ _NOTES = {status: f"overridden to {status} through Eureka's API" for status in S
 _OVERRIDES = {note: status for status, note in _NOTES.items()}
 _NO_OVERRIDE = "out of service in Eureka's API"
 _DRAINED = "drained: "
-"""The prefix of a state's note which records that an operator has set the instance to `draining`.
+"""A state's note begins with this prefix to record that an operator has set the instance to `draining`.
 
-It is needed while the client reports a status such as DOWN, which replaces the state `draining`.
+If the client reports a status such as DOWN, that status replaces the state `draining`. Only the note then shows that
+the instance is being drained.
 """
 
 
@@ -55,7 +56,7 @@ class Standing(NamedTuple):
 
     @property
     def state(self) -> InstanceState:
-        """The catalog state in which this status, override and drain are stored."""
+        """The fields of this tuple, encoded as the `InstanceState` that the catalog stores."""
         if self.drain is not None:
             if self.status == OUT_OF_SERVICE:
                 return InstanceState("draining", self.drain)

@@ -1,4 +1,4 @@
-"""Reads and writes Eureka's XML, as documents of the same shape as its JSON.
+"""Converts between Eureka's XML and dicts that have the same structure as Eureka's JSON.
 
 An attribute becomes a field whose name begins with `@`. The text of an element with attributes becomes the field `$`.
 Names of elements are escaped as by XStream, the library with which Eureka writes them.
@@ -55,7 +55,7 @@ class _Reader:
     def __init__(self) -> None:
         self.document: dict[str, Any] = {}
         self._open: list[tuple[dict[str, Any], list[str]]] = [(self.document, [])]
-        """The fields and texts of the open elements."""
+        """A stack with the fields and text read so far for each element whose end tag is still to come."""
         self._elements = 0
 
     def start(self, name: str, attributes: dict[str, str]) -> None:

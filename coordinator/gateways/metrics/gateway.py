@@ -25,7 +25,7 @@ class _HostCollector(Collector):
 
 
 def setup(host: Host) -> None:
-    """Serves the metrics of the process, the node, the host and all gateways."""
+    """Serves the metrics of the process, the node, all gateways, and the `Host` that runs the gateways."""
     host.metrics(NodeCollector(host.node, host.measures))
     host.metrics(UpkeepCollector(host.measures))
     registry = CollectorRegistry()

@@ -1,4 +1,4 @@
-"""The node's metrics under Coordinator's own names, `coordinator_…`. Their help texts become the manual's reference."""
+"""The node's metrics under Coordinator's own names, `coordinator_…`. The manual quotes their help texts."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class NodeCollector(Collector):
             ),
             (
                 "channel_subscriptions",
-                "Subscriptions to channels and patterns on this member.",
+                "Pub/sub subscriptions on this member, to channels or to patterns of channel names.",
                 self._measures.subscriptions,
             ),
             (
@@ -192,7 +192,8 @@ class NodeCollector(Collector):
             ),
             (
                 "event_loop_stalls",
-                "How often all work of this member was delayed by more than 100 ms. The log names the cause.",
+                "How often this member's event loop stalled for more than 100 ms. The member's log output names the "
+                "cause.",
                 measures.loop_stalls,
             ),
             (
@@ -212,7 +213,7 @@ class NodeCollector(Collector):
             ),
             (
                 "channel_subscribers_cut_off",
-                "Subscribers of channels that were cut off because they read too slowly.",
+                "Pub/sub subscribers that were disconnected because they read too slowly.",
                 measures.subscribers_cut_off,
             ),
         ):
@@ -233,7 +234,7 @@ class NodeCollector(Collector):
             ),
             (
                 "reads_failed",
-                "Linearizable reads that no majority confirmed in time, by `reason`.",
+                "Linearizable reads that failed because no majority confirmed the leader in time, by `reason`.",
                 "reason",
                 measures.reads_failed,
             ),
@@ -245,7 +246,7 @@ class NodeCollector(Collector):
         for name, text, measured in (
             (
                 "journal_sync_duration",
-                "Time to write changes of the journal to disk, with fsync.",
+                "Time to write changes of the journal (the Raft log) to disk, with fsync.",
                 measures.journal_sync,
             ),
             ("snapshot_write_duration", "Time to write a snapshot.", measures.snapshot_write),

@@ -19,7 +19,7 @@ Matches = Callable[[Connection], bool]
 
 
 class Refused(Exception):
-    """The arguments are not valid; the text is Redis's error."""
+    """Raised if a CLIENT command has invalid arguments. Its message is the error that Redis would send."""
 
 
 def describe(client: Connection) -> bytes:

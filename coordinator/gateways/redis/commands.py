@@ -43,7 +43,7 @@ _HELLO_NEEDS_LOGIN = (
 )
 _BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 FOREIGN_COMMANDS = frozenset({b"post", b"host:"})
-"""Words that reveal an HTTP request, on which the connection is closed.
+"""If a command has one of these names, the client is really sending HTTP, and its connection is closed.
 
 Otherwise, a web page could run Redis commands by making a browser post them to this port.
 """
@@ -55,7 +55,7 @@ Handler = Callable[["Commands", Connection, Request], None]
 
 @dataclass(frozen=True)
 class Command:
-    """A command, or a subcommand."""
+    """The handler of a Redis command or subcommand, and the rules for when a client may use it."""
 
     handler: Handler
     least: int
@@ -66,7 +66,7 @@ class Command:
     open: bool = False
     """Whether the command is allowed without a login."""
     subscribed: bool = False
-    """Whether clients of protocol 2 may use the command while they are subscribed."""
+    """Whether RESP2 clients may use the command while they are subscribed."""
     alone: bool = False
     """Whether the command is run or refused at once even after MULTI, instead of being queued until EXEC."""
     root: bool = False
@@ -78,7 +78,7 @@ class Command:
 
 
 class Commands:
-    """Carries out requests."""
+    """Executes the Redis commands of all clients of this node."""
 
     def __init__(self, record: Callable[[Event], None]) -> None:
         """`record` writes an event to the audit log."""
@@ -185,7 +185,11 @@ class Commands:
         client.reply_in_parts(confirmations(), len(names))
 
     def unsubscribe(self, client: Connection, request: Request) -> None:
-        """Ends the named subscriptions, or all subscriptions of the command's kind if the request names none."""
+        """Ends the subscriptions that the request names.
+
+        Without names, it ends all subscriptions to channels, to patterns or to shard channels, depending on the
+        command.
+        """
         kind = request[0].lower()
         pattern, sharded = kind == b"punsubscribe", kind == b"sunsubscribe"
         client.flush_messages()
@@ -245,8 +249,8 @@ class Commands:
         """Counts the patterns to which somebody has subscribed."""
 
         async def count() -> bytes:
-            # Each report lists the subscribed patterns and the matching channels. The channels are not needed, so
-            # filter them out with an empty pattern.
+            # Each node's report lists the subscribed patterns and the matching channels. The channels are not needed,
+            # so filter them out with an empty pattern.
             reports = await client.node.channels(ChannelQuestion(pattern=b""), REPORT_TIMEOUT_S)
             return replies.number(
                 len({text for report in reports.values() for text, _ in report.patterns})
@@ -265,7 +269,7 @@ class Commands:
             client.reply(replies.string(given) if len(request) > 1 else replies.simple("PONG"))
 
     def echo(self, client: Connection, request: Request) -> None:
-        """Returns its argument."""
+        """Answers ECHO by sending the command's argument back."""
         client.reply(replies.string(request[1]))
 
     def quit(self, client: Connection, request: Request) -> None:
@@ -389,11 +393,11 @@ class Commands:
         client.reply(replies.string(client.name) if client.name else replies.null(client.protocol))
 
     def get_id(self, client: Connection, request: Request) -> None:
-        """Returns the number of the connection."""
+        """Answers CLIENT ID with the connection's id."""
         client.reply(replies.number(client.number))
 
     def describe_client(self, client: Connection, request: Request) -> None:
-        """Describes the connection."""
+        """Answers CLIENT INFO with a line about the caller's connection."""
         client.reply(replies.text(clients.describe(client), client.protocol))
 
     def list_clients(self, client: Connection, request: Request) -> None:
@@ -408,7 +412,7 @@ class Commands:
         client.reply_after(describe(), alone=True)
 
     def kill_clients(self, client: Connection, request: Request) -> None:
-        """Closes connections of this node."""
+        """Answers CLIENT KILL by closing the selected Redis connections to this node."""
         found = clients.to_kill(self.clients, request[2:], client)
         reply = replies.number(len(found))
         if len(request) == 3:
@@ -508,7 +512,7 @@ class Commands:
         client.reply(replies.number(len(COMMANDS)))
 
     def command_info(self, client: Connection, request: Request) -> None:
-        """Describes some commands."""
+        """Answers COMMAND INFO with a description of each named command, or of all commands if none is named."""
         names = [name.lower() for name in request[2:]] or [*COMMANDS]
         client.reply(
             replies.array(
@@ -553,7 +557,7 @@ def _confirmation(client: Connection, kind: bytes, name: bytes | None) -> bytes:
 def _subcommand(
     group: dict[bytes, Command], name: str, request: Request
 ) -> tuple[Command | None, str, str]:
-    """Returns the requested subcommand or None, its full name, and the error to send if it is None."""
+    """Returns (subcommand, full name, error text). The error applies only if the subcommand is None (not found)."""
     if len(request) < 2:
         whole = group.get(b"")
         return whole, name, f"ERR wrong number of arguments for '{name}' command"
@@ -583,7 +587,7 @@ def _is_name(name: bytes) -> bool:
 
 
 def _first(name: bytes) -> Command:
-    """Returns a command, or the first of its subcommands."""
+    """Returns the command with this name. If it has subcommands, returns the first subcommand instead."""
     found = COMMANDS[name]
     return next(iter(found.values())) if isinstance(found, dict) else found
 

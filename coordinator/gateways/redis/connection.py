@@ -30,12 +30,12 @@ from coordinator.work.steps import TimeSlicer
 UNANSWERED_MAX = 1_000
 """The number of unanswered requests at which the connection stops reading further requests."""
 UNSENT_BYTES = 256 << 10
-"""Pub/sub messages are held back while a client has more unsent data than this.
+"""Pub/sub messages are held back while more bytes than this wait to be sent to a client.
 
 If the client has not logged in, its requests are held back too.
 """
 UNSENT_REPLIES_BYTES = 4 << 20
-"""A client's requests wait while it has more unsent data than this.
+"""A client's requests are not executed while more bytes than this wait to be sent to it.
 
 The limit is high because client libraries send a whole pipeline before they read any reply.
 """
@@ -47,7 +47,7 @@ A client that closes so soon has not given up on the request. It just doesn't ne
 UNREAD_BYTES = 64 << 10
 """If more received bytes than this wait to be parsed, the connection stops reading from its socket."""
 AT_ONCE_MAX = 100
-"""A request with at most this number of subscriptions is executed without yielding to other tasks."""
+"""A request that names at most this many channels or patterns is executed without yielding to other tasks."""
 UNINTERRUPTED_MAX = 128
 """The number of requests at the start of a transaction that are carried out before any other client is served."""
 
@@ -105,7 +105,7 @@ class Connection(asyncio.Protocol):
         self._replies: deque[_Reply] = deque()
         """The queue of unsent replies. A reply that is not known yet holds back the replies behind it."""
         self._releasing = False
-        """Whether `_release` is called in the next turn of the event loop."""
+        """Whether a call of `_release` is already scheduled for the next iteration of the event loop."""
         self._tasks: set[asyncio.Task[bytes]] = set()
         self._full = False
         """Whether the send buffer is full, because the client has not read enough."""
@@ -116,7 +116,7 @@ class Connection(asyncio.Protocol):
         self._held: Request | None = None
         """A request that has to wait for the replies to earlier ones."""
         self._scheduled = False
-        """Whether requests are carried out in the next turn of the event loop."""
+        """Whether the execution of the waiting requests is already scheduled."""
         self._together = False
         """Whether a reply of several parts is being sent, which no pub/sub message may interrupt."""
         self._last = False
@@ -228,7 +228,7 @@ class Connection(asyncio.Protocol):
         self._continue_transaction()
 
     def _continue_transaction(self) -> None:
-        """Carries out the next requests of a transaction. Its messages are published even if the client has left."""
+        """Executes the next requests of a transaction. After a disconnect, only PUBLISH and SPUBLISH still run."""
         while self._committed and not self._is_congested():
             request = Request(self._committed.popleft())
             if not self._closing or request[0].lower() in (b"publish", b"spublish"):
@@ -251,7 +251,7 @@ class Connection(asyncio.Protocol):
         return self._closing or self._last or self._busy or self._together or self._is_congested()
 
     def _is_congested(self) -> bool:
-        """Returns whether too many replies are either not known yet, or not read by the client."""
+        """Returns whether too many replies are still being computed, or have not been read by the client."""
         if len(self._replies) >= UNANSWERED_MAX:
             return True
         if self._closing or not self._full:
@@ -259,7 +259,7 @@ class Connection(asyncio.Protocol):
         return not self.caller.known or self.unsent_bytes > UNSENT_REPLIES_BYTES
 
     def _schedule(self) -> None:
-        """Schedules a later turn in which the waiting requests are executed."""
+        """Asks the scheduler to execute the waiting requests later."""
         if self._closing and not self.caller.known:
             # The client's login has ended, so the rest of its transaction would be refused.
             self._committed.clear()
@@ -310,8 +310,9 @@ class Connection(asyncio.Protocol):
     def failure(self, error: RequestError) -> bytes:
         """Returns the reply for an error.
 
-        A stale member may refuse a client only because its copy of the accounts is outdated. In that case, this also
-        closes the connection, because Redis clients try another member only after a disconnect.
+        If this member is stale (possibly behind the cluster), a refusal may be due to its outdated copy of the users
+        and roles. In that case, this also closes the connection, because Redis clients try another member only after a
+        disconnect.
         """
         if retryable_if_stale(error, self._freshness) is not error:
             self.abort()
@@ -331,7 +332,8 @@ class Connection(asyncio.Protocol):
 
         def answer(done: asyncio.Future[Any]) -> None:
             if done.cancelled():
-                # The client has left, but the rest of its transaction must not wait for this reply.
+                # The client has disconnected. Fill the slot with an empty reply, so that it does not block the rest of
+                # the client's transaction.
                 place.content = b""
             elif isinstance(error := done.exception(), RequestError):
                 place.content = self.failure(error)
@@ -341,7 +343,8 @@ class Connection(asyncio.Protocol):
             else:
                 place.content = encode(done.result())
             if not self._releasing:
-                # Defer sending, so that all replies that become ready in this turn go out in one write.
+                # Defer sending, so that all replies that become ready in this iteration of the event loop go out in one
+                # write.
                 self._releasing = True
                 self._loop.call_soon(self._release)
 
@@ -366,8 +369,8 @@ class Connection(asyncio.Protocol):
         """Replies with all `parts`, followed by the error if the iterator raises RequestError.
 
         No pub/sub message is sent before the parts. `count` is the number of channels or patterns in the request. If it
-        exceeds AT_ONCE_MAX, other tasks may run between two parts. Within a transaction, all parts are always made at
-        once.
+        exceeds AT_ONCE_MAX, other tasks may run between two parts. Within a transaction, all parts are computed without
+        yielding to other tasks.
         """
         made: list[bytes] = []
 

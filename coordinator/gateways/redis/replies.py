@@ -1,4 +1,7 @@
-"""Replies in Redis's protocol, in its versions 2 and 3 (https://redis.io/docs/latest/develop/reference/protocol-spec/)."""
+"""Encodes replies in RESP2 and RESP3, called protocol 2 and protocol 3 here.
+
+See https://redis.io/docs/latest/develop/reference/protocol-spec/.
+"""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ _HEXADECIMAL = re.compile(rb"\\x([0-9A-Fa-f]{2})")
 
 
 class ProtocolError(Exception):
-    """The bytes are not a request. The connection must end, as it is unclear where the next one begins."""
+    """Raised for a malformed request. The connection must be closed, as the start of the next request is unknown."""
 
 
 class TooLarge(ProtocolError):
@@ -193,7 +193,7 @@ class RequestReader:
 
 
 def split_words(line: bytes) -> Request:
-    """Returns the words of a line, which may be in quotes. Raises ProtocolError."""
+    """Splits an inline command into words. A word may be quoted. Raises ProtocolError."""
     words = Request()
     position, end = 0, len(line)
     while True:

@@ -77,16 +77,16 @@ class Me(Struct, kw_only=True):
 async def log_in(call: HttpCall, body: Credentials) -> Login:
     """Logs in with a user name and a password, and returns a bearer token."""
     call.logins.check_size(body.password)
-    # Treat the login as a read, so that a stale node can issue a token if the client allows stale data. Such a node may
-    # accept a password that has since been changed. But every node that knows of the change refuses the resulting
-    # token.
+    # Treat the login as a read, so that even a node whose data may be outdated can issue a token if the client allows
+    # stale data. Such a node may accept a password that has since been changed. But every node that knows of the change
+    # refuses the resulting token.
     await call.read(only_reads=True)
     token = await call.logins.login(body.user, body.password)
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 
 async def describe_caller(call: HttpCall) -> Me:
-    """Returns the caller's name, roles and rights, and the token that a web page needs to make changes."""
+    """Returns the caller's name, roles and rights, and the anti-CSRF token that a web page needs to make changes."""
     await call.read()
     accounts = call.node.state.accounts
     user = accounts.user(call.node.user)

@@ -96,7 +96,7 @@ class ChannelEntry(Struct, kw_only=True):
 
 
 class PatternEntry(Struct, kw_only=True):
-    """A pattern to which somebody has subscribed."""
+    """A pattern of channel names to which at least one client has subscribed."""
 
     pattern: TextName | UnsetType = UNSET
     pattern_base64: Base64Name | UnsetType = UNSET
@@ -132,7 +132,7 @@ class MemberEntry(Struct, kw_only=True):
 
 
 class ChannelList(Struct, kw_only=True):
-    """The channels of all nodes."""
+    """The pub/sub channels and patterns that are in use anywhere in the cluster."""
 
     channels: list[ChannelEntry]
     patterns: list[PatternEntry]
@@ -167,8 +167,8 @@ async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
 
 async def _messages(call: HttpCall, query: Subscription) -> AsyncGenerator[bytes]:
     loop, news = asyncio.get_running_loop(), asyncio.Event()
-    # This timer wakes the loop to send a ping. It is not restarted for each message, but only after it has fired, which
-    # is cheaper.
+    # This timer wakes the loop to send a ping. To save CPU time, it is restarted only after it has fired, instead of
+    # after each message.
     timer = loop.call_later(PING_S, news.set)
     subscriber = call.node.open_subscriber(news.set, cost=STREAM_COST, peer=call.peer)
     try:
@@ -194,7 +194,7 @@ async def _messages(call: HttpCall, query: Subscription) -> AsyncGenerator[bytes
 
 
 def _encode(delivery: Delivery) -> bytes:
-    """Returns messages as events, encoded once for all clients."""
+    """Encodes published messages as Server-Sent Events. The result is cached for the other subscribers."""
     run, _ = delivery
     found = run.rendered.get("rest")
     if found is None:

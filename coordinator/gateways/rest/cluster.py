@@ -69,7 +69,7 @@ class Alarm(Struct, kw_only=True):
 class Outage(Struct, kw_only=True):
     """Describes a stale node, which can't confirm that its data is up to date.
 
-    A node counts as stale once this has lasted longer than a leader election takes.
+    A node counts as stale once it has been unable to do so for longer than a leader election takes.
     """
 
     age_s: Annotated[

@@ -49,13 +49,13 @@ class Filter(Struct, kw_only=True):
 
 
 class ServiceQuery(Filter, kw_only=True):
-    """Parameters for following a service."""
+    """Parameters for streaming the endpoints of one service."""
 
     service: str
 
 
 class PrefixQuery(Filter, kw_only=True):
-    """Parameters for following several services."""
+    """Parameters for streaming the endpoints of several services."""
 
     prefix: Annotated[
         str,
@@ -93,7 +93,8 @@ async def follow_services(call: HttpCall, query: PrefixQuery) -> web.StreamRespo
 async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> web.StreamResponse:
     wanted = Wanted(service, prefix, query.tag, query.zone, audience_of(call, query.proxies))
     stale = False
-    # This option is a header, because nodes of earlier releases refuse unknown parameters.
+    # Clients ask for stale lists with a header instead of a query parameter, because nodes of earlier releases refuse
+    # unknown parameters.
     if call.request.headers.get(STALE) == "cut-off":
         stale = await last_lists.catch_up(call.node, call.caller.catalog, call.deadline_s())
     else:

@@ -149,7 +149,7 @@ async def to_grant(call: HttpCall, role: Role, grant: Grant) -> list[GrantPermis
 
 
 def taken_by(limits: Limits, role: Role, grant: Grant) -> str:
-    """Returns the access that a role loses when a grant replaces its permission for the same keys.
+    """Returns the access (read or write) that a role loses when a grant replaces its permission for the same keys.
 
     Returns an empty string if the role loses nothing. Raises RequestError.
     """
@@ -176,7 +176,7 @@ async def to_revoke(call: HttpCall, role: Role, grant: Grant) -> list[RevokePerm
 
 
 async def _layout(call: HttpCall) -> Layout:
-    """Returns the settings that say where the cluster keeps znodes and Consul's keys.
+    """Returns the settings that say under which key prefixes the cluster keeps ZooKeeper's znodes and Consul's keys.
 
     All members are asked, because only the nodes that serve these protocols report the settings.
     """

@@ -63,7 +63,7 @@ class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
 
 
 class HoldApi:
-    """The endpoint that holds registrations."""
+    """The endpoint that keeps an instance registered for as long as the request stays open."""
 
     def __init__(self, holds: Holds) -> None:
         self._holds = holds

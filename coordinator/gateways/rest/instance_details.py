@@ -106,8 +106,8 @@ class InstanceDetails(Struct, kw_only=True):
         str | None,
         Meta(
             description="The API through which the instance was registered: `native`, `http`, `consul`, `eureka`, "
-            "`zookeeper` or `etcd`. Only an instance's session distinguishes `native` from `http`, so for these two "
-            "APIs the field is null once the session has ended."
+            "`zookeeper` or `etcd`. For `native` and `http`, the field becomes null once the instance's session has "
+            "ended, because only the session records which of the two was used."
         ),
     ]
     last_healthy: Annotated[
@@ -125,7 +125,7 @@ class InstanceDetails(Struct, kw_only=True):
 
 
 class InstanceReader:
-    """The endpoint for one instance."""
+    """The HTTP endpoint that returns the details of one service instance."""
 
     def __init__(self, system: Node) -> None:
         """`system` must have the right to see the session of every instance."""

@@ -165,9 +165,10 @@ def _status(word: str) -> str:
 
 
 async def _find(call: HttpCall, key: bytes) -> KeyValue | None:
-    """Returns the definition of an instance."""
+    """Reads the key that stores an instance's registered fields. Returns None if it does not exist."""
     if (found := call.node.state.get(key)) is None:
-        # Catch up and look again. The program may have registered through another member, and this member may lag.
+        # Catch up with the leader and look again. The program may have registered through another member, and this
+        # member may lag.
         await call.read()
         found = call.node.state.get(key)
     return found

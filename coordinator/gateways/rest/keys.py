@@ -1,4 +1,4 @@
-"""The HTTP endpoints for single keys. The body is the key's value, and the entity tag is its last revision."""
+"""The HTTP endpoints for single keys. The body is the key's value, and the ETag is the revision of its last write."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ async def _wait(call: HttpCall, key: bytes, conditions: Conditions, wait_s: int)
 
 
 def _describe(kv: KeyValue) -> dict[str, str]:
-    """Returns the headers for a value."""
+    """Returns the HTTP response headers that carry a key's metadata, such as its revision and author."""
     author, time = signature(kv.stamp)
     fields = {
         "ETag": f'"{kv.mod_revision}"',

@@ -23,10 +23,10 @@ T = TypeVar("T")
 async def _other_healthy(
     call: HttpCall, service: str, ids: Container[str], slicer: TimeSlicer
 ) -> Instance | None:
-    """Returns a healthy instance of a service that has none of these ids, if there is one.
+    """Returns a healthy instance of `service` whose id is not in `ids`, or None if there is no such instance.
 
-    The caller's write fails if the returned instance changes meanwhile. So the search begins at a random place, to give
-    a retry the chance to pick a more stable instance.
+    The caller makes its write conditional on the returned instance staying unchanged. The search begins at a random
+    position, so that retries don't keep picking an instance that changes often.
     """
     instances = list(call.caller.catalog.service(service))
     start = random.randint(0, len(instances))
@@ -69,10 +69,10 @@ async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
 
 
 async def _conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare, ...]:
-    """Checks `If-Match` for an instance, and returns the comparisons for its transaction. Raises RequestError.
+    """Checks `If-Match` for an instance, and returns the comparisons that must guard the write to that instance.
 
     If the service has another healthy instance, the comparisons require that instance to be unchanged, too. So if two
-    operators drain the last two healthy instances at the same time, one of the requests fails.
+    operators drain the last two healthy instances at the same time, one of the requests fails. Raises RequestError.
     """
     conditions, catalog = Conditions.of(call.request), call.caller.catalog
     if conditions.match is None:
@@ -95,8 +95,8 @@ async def write_if_match(
 ) -> T:
     """Calls `write` with the comparisons that enforce `If-Match` for an instance. Raises RequestError.
 
-    The comparisons are stricter than `If-Match`, because they also cover another instance. So if they fail, this checks
-    `If-Match` again and retries the write.
+    The comparisons are stricter than `If-Match`, because they also require another healthy instance of the service to
+    be unchanged. So if they fail, this checks `If-Match` again and retries the write.
     """
     for _ in range(ATTEMPTS_MAX):
         conditions = await _conditions_for(call, service, id)

@@ -27,7 +27,7 @@ SAMPLE_S = 1.0
 LOOK_S = 0.1
 """How often a starting node checks whether it knows a leader yet."""
 UNASKED_SAMPLES_MAX = 10
-"""The maximum number of consecutive samples that are taken without asking the other members.
+"""The maximum number of consecutive samples that are taken without asking the other members for statistics.
 
 Their last replies are reused only while no client listens and the cluster's status is unchanged.
 """
@@ -94,14 +94,14 @@ class Election(Struct, kw_only=True):
 
 
 class Past(Struct, kw_only=True):
-    """The recent samples and elections, oldest first."""
+    """The recent samples of the cluster's statistics, and the recent leader elections, oldest first."""
 
     samples: list[Sample]
     elections: list[Election]
 
 
 class LiveFigures:
-    """Collects samples, and sends them to all clients of the stream."""
+    """Samples the cluster's statistics, and streams them to all clients of `/cluster/live`."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -170,7 +170,8 @@ class LiveFigures:
             await asyncio.sleep(sampled_at + SAMPLE_S - loop.time())
             now = loop.time()
             elapsed_s, sampled_at = now - sampled_at, now
-            # Check here, too, because a member that has just joined learns the leader's name only after the election.
+            # Look for a new leader at each sample, too, because a member that has just joined learns the leader's name
+            # only after the election.
             self._look_for_election()
             situation = node.consensus_status, node.members()
             if self._followers or situation != asked_in or unasked >= UNASKED_SAMPLES_MAX:
@@ -255,8 +256,8 @@ def latency_of(
     counts = [0] * (len(SHORT_S) + 1)
     for member, total in after.items():
         earlier = before.get(member)
-        # Skip a member that is missing in the earlier sample, because all its past writes would count. Also skip a
-        # member whose counters were reset by a restart.
+        # Skip a member that is missing in the earlier sample, because all its past writes would be attributed to this
+        # interval. Also skip a member whose counters were reset by a restart.
         if earlier is None or len(total) != len(counts) or sum(earlier) > sum(total):
             continue
         for place, count in enumerate(total):

@@ -3,7 +3,7 @@
 | interface | key of a contender, which always belongs to a session |
 |---|---|
 | native | see docs/reference/keys.md |
-| etcd | `<name>/<its lease in hexadecimal digits>`; a candidate has a value |
+| etcd | `<name>/<its lease in hexadecimal digits>`; in an election, the key also has a value |
 | zookeeper | a sequential znode, named as by the recipes of Curator or kazoo |
 | consul | the key that the holder has acquired; waiters have no key |
 """
@@ -44,7 +44,7 @@ class Queue(NamedTuple):
 
     @property
     def name(self) -> bytes:
-        """The name of a native lock. For other interfaces this is the path, which may include a configured prefix."""
+        """The lock's name. For a lock of etcd, ZooKeeper or Consul, this is its full path in the key store."""
         if self.interface == "native":
             return self.path.split(b"/")[2]
         return self.path if self.interface == "consul" else self.path[:-1]
@@ -80,7 +80,7 @@ def queue_of(kv: KeyValue) -> Queue | None:
 
 
 def places(queue: Queue, kvs: Iterable[KeyValue]) -> Iterator[Place]:
-    """Yields the contenders in their order. `kvs` must be all keys in `queue.keys`, read at one revision."""
+    """Yields the contenders, oldest first. `kvs` must be all keys in `queue.keys`, read at one revision."""
     # Ignore unrelated keys only for ZooKeeper and Consul. In native and etcd locks, every key under the prefix blocks
     # later contenders, whoever wrote it.
     if queue.interface in ("zookeeper", "consul"):

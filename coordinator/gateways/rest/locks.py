@@ -28,7 +28,7 @@ BATCH = 1_000
 KEYS_MAX = 10_000
 """A session or a lock with more keys than this is skipped, and the reply is marked as incomplete."""
 SEARCHED_KEYS_MAX = 500_000
-"""The maximum number of session keys that one request searches for locks."""
+"""The maximum number of session-owned keys that one request searches for locks."""
 VALUE_SIZE_BYTES_MAX = 256
 
 
@@ -176,7 +176,10 @@ class LockReader:
     async def _queues(
         self, session: str | None, slicer: TimeSlicer
     ) -> tuple[dict[bytes, Queue], bool]:
-        """Returns the queues in which sessions have keys, by path, and whether some keys were left out."""
+        """Finds locks by scanning the keys that sessions own.
+
+        Returns a dict from each lock's path to its queue, and whether a limit caused some keys to be skipped.
+        """
         found: dict[bytes, Queue] = {}
         left, incomplete = SEARCHED_KEYS_MAX, False
         async for id in self._sessions(session, slicer):
@@ -186,7 +189,7 @@ class LockReader:
                 incomplete = True
                 continue
             left -= count
-            # Skip the keys of service instances, which make up most keys of sessions.
+            # Skip the keys of service instances, which are not locks. Most keys that sessions own are of this kind.
             keys = (key for key in state.session_keys(id) if not key.startswith(instances.ROOT))
             for kv in map(state.get, keys):
                 if kv is not None and (queue := lock_queues.queue_of(kv)) is not None:

@@ -27,7 +27,7 @@ from coordinator_common.service_rules import OPERATORS_STATUSES
 
 VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128
-"""The maximum length of a tag in a row. Longer tags are not counted."""
+"""The maximum length of a tag in a row. Longer tags are left out of the row's counts of instances per tag."""
 
 Health = Literal["dead", "down", "degraded", "reduced", "drained", "empty", "healthy"]
 """The possible values of a row's health, the most urgent first."""
@@ -42,8 +42,8 @@ Partial = Annotated[
 Counts = Annotated[
     dict[str, int],
     Meta(
-        description="Counts the row's instances by version, tag or service, depending on the field. Only the 8 most "
-        "frequent values are listed."
+        description="The number of instances for each version (in `versions`), tag (in `tags`) or service (in "
+        "`services`). Only the 8 most frequent values are listed."
     ),
 ]
 
@@ -273,7 +273,7 @@ def _most(counts: Counter[str], count: int = VALUES_IN_ROW) -> dict[str, int]:
 
 
 def position_in(next: str | None) -> int:
-    """Returns the number of items before a page. Raises RequestError."""
+    """Parses the page token `next`, which is the number of items on earlier pages. Raises RequestError."""
     if next is not None and not (next.isascii() and next.isdigit() and len(next) < 10):
         raise invalid("next", "is not one that an earlier page came with")
     return int(next or 0)

@@ -22,7 +22,7 @@ _UNFIT_IN_LABEL = re.compile(r"[^A-Za-z0-9_]")
 
 
 class TargetsQuery(Struct, kw_only=True):
-    """Parameters for listing targets."""
+    """Parameters for listing service instances as Prometheus scrape targets."""
 
     service: Annotated[str, Meta(description="Return only instances of this service.")] = ""
     healthy: Annotated[
@@ -88,7 +88,8 @@ def _labels(instance: Instance) -> dict[str, str]:
 def _group(address: str, port: int, labels: dict[str, str]) -> bytes:
     host = f"[{address}]" if ":" in address else address
     named = {
-        # A definition may contain half of a surrogate pair, which UTF-8 can't encode.
+        # Replace invalid characters: an instance's fields may contain half of a surrogate pair, which UTF-8 can't
+        # encode.
         LABEL_PREFIX + _UNFIT_IN_LABEL.sub("_", name): value.encode(errors="replace").decode()
         for name, value in labels.items()
     }

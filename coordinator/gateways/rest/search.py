@@ -102,7 +102,7 @@ class _Hits:
     def __init__(self, query: SearchQuery, parts: Sequence[Selector]) -> None:
         self._query = query
         self._parts = deque(parts)
-        """The ranges of keys that were not searched to their end."""
+        """The key ranges that remain to be searched. The first range may be partly done."""
         self._text = query.text.lower()
         self._after = b""
         self._left = query.limit
@@ -110,7 +110,7 @@ class _Hits:
         self.ended = False
 
     def look(self, node: Node) -> bytes:
-        """Searches the next slice; returns events for what it finds."""
+        """Searches the next batch of keys, and returns the matches as encoded Server-Sent Events."""
         wanted = Range(self._parts[0], limit=SLICE_KEYS, start_after=self._after)
         found = node.state.range(wanted, SLICE_SIZE_BYTES, counted=False)
         if isinstance(found, Failure):

@@ -58,7 +58,7 @@ class ServicesQuery(Struct, kw_only=True):
 
 
 class Summary(Struct, kw_only=True):
-    """A service with the numbers of its instances."""
+    """A service's name, with counts of its instances."""
 
     name: str
     instances: int
@@ -386,7 +386,8 @@ def audience_of(call: HttpCall, proxies: bool | None) -> Audience:
 def _revisions(call: HttpCall, service: str) -> tuple[int, int]:
     """Returns the revision of a service's last change, and the revision to send as its ETag.
 
-    The ETag is at least `Catalog.horizon`, because members may disagree about older revisions.
+    The ETag must be the same on all members. They may disagree about the revision of a change that is older than
+    `Catalog.horizon`, so such a revision is raised to that horizon.
     """
     changed = call.caller.catalog.revision_of(service)
     return changed, changed and max(changed, call.caller.catalog.horizon)
@@ -397,7 +398,7 @@ def _is_known(call: HttpCall, service: str, conditions: Conditions) -> bool:
 
 
 async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> None:
-    """Returns when the service has changed, or after the time that the client allows."""
+    """Returns when the service has changed, or after `query.wait` seconds."""
     catalog = call.caller.catalog
 
     async def is_news(revision: int) -> bool:
@@ -445,7 +446,10 @@ def check_id(found: instances.Instance, name: str) -> str:
 
 
 def _note(found: instances.Instance) -> str:
-    """Returns the note of an instance's state. A check's name at its start is replaced by the check's id."""
+    """Returns the text that explains an instance's state.
+
+    If the text begins with the stored name of a health check, that name is replaced by the check's registered id.
+    """
     name, colon, output = found.state.note.partition(":")
     return check_id(found, name) + colon + output if name in found.checks else found.state.note
 
@@ -498,7 +502,8 @@ def describe(
         keys = map(Selector, (definition_key(*names), state_key(*names)))
         removal = tuple(map(DeleteRange, (*keys, with_prefix(checks_prefix(*names)))))
         described.may_remove = missing(Txn((), removal)) is None
-        # The state's key belongs to the instance's session, so the caller must also be allowed to use that session.
+        # The key that stores the instance's state belongs to the instance's session, so the caller must also be allowed
+        # to use that session.
         put = Put(state_key(*names), b"")
         described.may_set_state = missing(put) is None and may_use(found.session)
         described.stopping = is_final(found.own_state) or UNSET

@@ -77,8 +77,8 @@ class Session(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="The session's first key, in a form for display. The field is missing if the session has "
-                "no readable key, or more than 1000 keys."
+                description="The first of the session's keys in sort order, as text for display. The field is "
+                "missing if the session has no readable key, or more than 1000 keys."
             ),
         ]
         | UnsetType
@@ -157,7 +157,7 @@ class SessionReader:
     """The endpoints that read sessions."""
 
     def __init__(self, system: User) -> None:
-        """`system` must have the right to read all sessions and keys, from which `_protocol` infers protocols."""
+        """`system` must have the right to read all sessions and keys, to infer which API opened each session."""
         self._system = system
         self.endpoints = (
             Endpoint("GET", "/sessions", self.list_sessions),

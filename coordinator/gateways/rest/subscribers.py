@@ -39,8 +39,8 @@ class SubscribersQuery(Struct, kw_only=True):
 class SubscriberList(ServiceSubscribers, kw_only=True):
     """The subscribers of a service.
 
-    Clients that ask for this service by name come before clients that follow all services. They are sorted by the
-    services that they are instances of.
+    Clients that ask for this service by name come before clients that follow all services. Within each group, clients
+    are sorted by their own service, that is, the service of which the client is an instance.
     """
 
     display_names: DisplayNames | UnsetType = UNSET
@@ -73,9 +73,9 @@ async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> Subscribe
 async def list_dependencies(call: HttpCall) -> DependencyList:
     """Returns the dependency graph of services. A service depends on each service that its instances subscribe to.
 
-    The caller needs write access to at least one key below `/services/`. Only the role root sees the whole graph. Other
-    users see what their own programs depend on, and what depends on the services that they may both discover and
-    register.
+    The caller needs write access to at least one key below `/services/`, where instances are registered. Only the role
+    root sees the whole graph. Other users see what their own programs depend on, and what depends on the services that
+    they may both discover and register.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
     names = (name for each in found.dependencies for name in (each.caller, each.service))

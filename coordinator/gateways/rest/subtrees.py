@@ -51,9 +51,9 @@ from coordinator_common.subtrees.reach import Coverage, in_consul
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
 SUMMARY_PAGE = 500
-"""The number of keys that a summary takes from the state at a time."""
+"""The number of keys that are read at a time to build an `ExportSummary`."""
 SUMMARY_NAMES_MAX = 10
-"""The largest number of recently written keys that a summary names."""
+"""The largest number of recently written keys that an `ExportSummary` lists."""
 
 _BLIND = Mode(overwrite=True, blind=True)
 
@@ -204,8 +204,8 @@ class ImportQuery(Struct, kw_only=True):
     replace: Annotated[
         bool,
         Meta(
-            description="Also delete the keys under `prefix` that are not in the file. To show that it is complete, "
-            "an export file must then still have its last line, which gives the total number of keys."
+            description="Also delete the keys under `prefix` that are not in the file. With this option, an export "
+            "file must include its last line, whose count of keys proves that the file is complete."
         ),
     ] = False
     revision: (
@@ -358,8 +358,8 @@ class SubtreeApi:
 
         The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. An existing key stays in
         its current session. A deleted key returns to its former session; if that session has ended, the request fails
-        with 412. A key that had its own TTL is an exception: it can be restored if the time since its deletion is less
-        than that TTL. Its TTL then starts again.
+        with 412. As an exception, a key that was written with its own TTL can be restored after its session has ended,
+        if the time since its deletion is less than that TTL. Its TTL then starts again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))
@@ -505,7 +505,7 @@ async def _require_unwritten(node: UserNode, keys: Sequence[bytes], revision: in
 
 
 def _guard(plan: Plan, ascending: Sequence[bytes], revision: int) -> None:
-    """Makes a plan fail if one of the keys is written after a revision.
+    """Adds comparisons to a planned transaction, so that it fails if one of the keys was written after `revision`.
 
     If one comparison per key would make the transaction too large, the whole range of the keys is compared instead.
     That is only a fallback, because the range may contain other keys that change often, or that the user may not read.
@@ -563,9 +563,9 @@ async def _parse(
 
 
 def _reach(coverage: Coverage, prefix: bytes) -> bytes:
-    """Returns the part of `prefix` that the imported file covers. An import may delete keys only there.
+    """Narrows `prefix` to the key range that the file was exported from. An import may delete keys only there.
 
-    Raises RequestError if the file covers nothing.
+    Raises RequestError if that range is unknown, or if the import would skip all of the file's keys.
     """
     if (reach := coverage.reach(prefix)) is None:
         raise invalid("the file", "has no keys, and does not show what was exported")

@@ -196,7 +196,7 @@ async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
 
 
 def _selector(limits: Limits, field: str, keys: Keys) -> Selector:
-    """Returns the selector for `keys`. `field` is the selector's name in the native API, which error messages use."""
+    """Converts `keys` to a `Selector`. `field` is the native API's name for this field, used in error messages."""
     if keys.prefix is UNSET and keys.prefix_base64 is UNSET:
         key = bytes_of("key", keys.key, keys.key_base64)
         if not key:

@@ -209,7 +209,10 @@ async def revoke_token(call: HttpCall, query: TokenId) -> AccountsChanged:
 async def _require_match(
     call: HttpCall, find: Callable[[Accounts, str], User | Role | None], name: str
 ) -> None:
-    """Checks `If-Match` just before a change, because the commands that change accounts can't carry a condition."""
+    """Raises RequestError unless the request's `If-Match` header, if any, matches the ETag of a user or role.
+
+    This is not atomic with the change that follows, because the commands that change accounts can't carry a condition.
+    """
     if (conditions := Conditions.of(call.request)).match is not None:
         await call.read()
         account = find(call.node.state.accounts, name)

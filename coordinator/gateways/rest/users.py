@@ -107,7 +107,7 @@ class Permission(Struct, kw_only=True):
 
 
 class RoleDetails(Struct, kw_only=True):
-    """A role with its permissions. The role root may do everything without any permissions."""
+    """A role with its permissions. The role root may do everything, even if it lists no permissions."""
 
     name: str
     permission_count: int
@@ -214,7 +214,7 @@ async def _page(
     above: Callable[[str], Iterable[RecordT]],
     describe: Callable[[RecordT], Awaitable[ItemT | None]],
 ) -> tuple[list[ItemT], str | UnsetType]:
-    """Returns a page, and the token of the next one.
+    """Returns one page of users or roles, and the token with which to request the next page.
 
     `above` yields the records whose names sort after its argument, in ascending order. `describe` returns the item for
     a record, or None if the record does not match `query.text`.

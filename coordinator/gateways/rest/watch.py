@@ -116,7 +116,8 @@ async def watch(call: HttpCall, query: Watch) -> Poll | web.StreamResponse:
     elif query.wait is None:
         call.node.require_some(Access.READ, selector)
     else:
-        # Refuse `readable` for long polls, because a change of rights between two polls would go unnoticed.
+        # Refuse the option `readable` (watch only the keys that the user may read) for long polls, because a change of
+        # rights between two polls would go unnoticed.
         raise invalid("readable", "excludes wait")
     with using(call, followed(selector)):
         if query.wait is not None:
@@ -188,7 +189,7 @@ async def _events(
 
 
 def _encode(matched: MatchedBatch, value_limit: int | None) -> bytes:
-    """Returns the events of a revision, encoded once for all clients."""
+    """Encodes the changes of one revision as Server-Sent Events. The result is cached for other clients."""
     variant = ("rest", value_limit)
     known = matched.rendered.get(variant)
     if known is None:

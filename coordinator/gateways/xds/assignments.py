@@ -1,4 +1,6 @@
-"""Arranges the endpoints of a service by zone and weight, as an xDS assignment. Callers in one zone share it.
+"""Builds xDS assignments, which list the endpoints of a service, grouped by zone and weight.
+
+All callers in the same zone share one assignment.
 
 Clients ignore the weights of endpoints, but respect the weights of localities (xDS's groups of endpoints). So the
 endpoints with the same weight form one locality. Clients also reject a whole assignment if even one endpoint has a host
@@ -28,7 +30,8 @@ There is a limit because clients connect to every endpoint, and because the sum 
 ZONES_MAX = 64
 """The maximum number of zones for which callers prefer the endpoints in their own zone.
 
-Each zone needs a separately encoded assignment, so all callers of a service with more zones get the same assignment.
+There is a limit because each zone needs a separately encoded assignment. If a service has more zones, all its callers
+get the same assignment.
 """
 EJECTION_KEY = "xds-ejection"
 """The metadata key that enables outlier detection, if all endpoints set it to `on`.
@@ -44,7 +47,7 @@ _MAPPED = bytes(10) + b"\xff\xff"
 
 @dataclass(slots=True)
 class Assignment:
-    """An encoded ClusterLoadAssignment, which lists the endpoints that get the calls to a target."""
+    """An encoded ClusterLoadAssignment, which lists the endpoints of a gRPC target, such as `xds:///payments`."""
 
     content: bytes
     """The encoded fields of the resource, except for its name."""
@@ -70,7 +73,7 @@ class Assignment:
             return self
         # Across updates, clients identify a priority level by the localities in it, not by its number. So put each
         # dropped locality on the level that now has the other localities of its old level. If all of those were dropped
-        # too, add a level at the end, where it delays no calls.
+        # too, add a level with the lowest priority, so that clients try all real endpoints first.
         moved = {old.priorities[k]: self.priorities[k] for k in old.priorities.keys() - gone}
         used, parts = set(self.priorities.values()), [self.content]
         for number, (zone, weight) in enumerate(gone):
@@ -82,7 +85,10 @@ class Assignment:
         return Assignment(b"".join(parts), self.priorities, self.ejects)
 
     def response(self, name: str, revision: int) -> EncodedMessage:
-        """Returns the response for a target. It is cached until a caller asks with another spelling of the name."""
+        """Returns the xDS response that carries this assignment under the target name `name`.
+
+        Different spellings of a name can share an assignment. Only the response for the last `name` is cached.
+        """
         if self._last is None or self._last[0] != name:
             named = resources.resource(resources.ASSIGNMENT, name, self.content)
             self._last = name, resources.response(resources.ASSIGNMENT, str(revision), (named,))
@@ -97,7 +103,10 @@ class _Endpoint(NamedTuple):
 
 
 async def assignment_of(found: EndpointList, zone: str, user: str, reports: Reports) -> Assignment:
-    """Returns the assignment for callers in a zone. The first caller builds it in time slices; the others share it."""
+    """Returns the assignment for clients in `zone`.
+
+    The first call builds and caches the assignment, and yields to other tasks while it does so.
+    """
     shared = found.rendered.get(_Assignments)
     if not isinstance(shared, _Assignments):
         shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
@@ -132,7 +141,7 @@ class _Assignments:
 async def _endpoints_of(
     instances: tuple[Instance, ...], slicer: TimeSlicer, reports: Reports
 ) -> list[_Endpoint]:
-    """Returns the instances that clients accept. If several have the same address and port, the newest is used."""
+    """Converts the instances that have an IP address and a port to endpoints. Among duplicates, the newest wins."""
     found: dict[tuple[bytes, int], _Endpoint] = {}
     for each in instances:
         place = each.packed.removeprefix(_MAPPED), each.port
@@ -170,7 +179,8 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) ->
         if slicer.due:
             await slicer.pause()
     localities, priorities = list[bytes](), dict[tuple[str, int], int]()
-    # Number only the tiers that have endpoints, because xDS allows no gaps between priorities.
+    # The tiers are, in order: the caller's zone, other zones, and endpoints of weight 0. Give priority numbers only to
+    # the tiers that have endpoints, because xDS allows no gaps between priorities.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
         for weight, group in sorted(tiers[tier].items()):

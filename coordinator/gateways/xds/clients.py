@@ -1,7 +1,7 @@
 """Infers from the requests on an xDS stream which client sent them, and which resources that client has.
 
-A stale member needs this to steer the client to a better member, because each gRPC implementation reconnects
-differently. See DESIGN.md.
+A member is stale if its data may be outdated. It then tries to make its clients connect to another member. How to do
+that depends on the client's gRPC implementation. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ C_CORE, GO, JAVA, JS = "gRPC C-core", "gRPC Go", "gRPC Java", "gRPC Node"
 """The prefixes of `user_agent_name` that identify gRPC's implementations."""
 
 FIRST_STAY_S = 2.0
-"""How long the first stream of a client lasts on a stale member."""
+"""How long a stale member keeps a client's first stream open before it ends the stream."""
 STAY_S = 5.0
 """How long a client's later streams last on a stale member. Each new stream costs a new connection."""
 REFUSALS = 3
@@ -35,7 +35,7 @@ A stream then lasts 137 s, which is enough because that backoff stops growing at
 
 
 class Client:
-    """The client of one stream."""
+    """What is known about the client of one xDS stream: its gRPC implementation, its zone and its resources."""
 
     def __init__(self) -> None:
         self.agent = ""
@@ -60,8 +60,8 @@ class Client:
     def lacks(self, name: str) -> bool:
         """Returns whether the client certainly has no assignment for a target.
 
-        A client that has clusters from an earlier stream may have assignments, too. For such a client, this returns
-        False until its first request for assignments shows which ones it has.
+        A client that has xDS Cluster resources from an earlier stream may have assignments, too. For such a client,
+        this returns False until its first request for assignments shows which ones it has.
         """
         told = ASSIGNMENT in self._versions or not self._versions.get(CLUSTER)
         return told and name not in self.lists
@@ -80,7 +80,7 @@ class Client:
 
     @property
     def listener_revision(self) -> int:
-        """The revision of the listeners that the client has from an earlier stream, or 0 if it has none."""
+        """The store revision of the xDS Listener resources that the client got on an earlier stream, or 0 if none."""
         return _number(self._versions.get(LISTENER, "").partition(".")[0])
 
     @property
@@ -115,9 +115,9 @@ class Client:
             return True
         if not self.is_a(C_CORE):
             # A Go or Java client may look new even while another server is serving it, and stale data must not replace
-            # what it has. So always refuse it if its bootstrap file has several servers, which the node id shows. That
-            # includes files that begin with a list of addresses: these clients can't use such an entry, and rely on the
-            # entries after it.
+            # what it has. So always refuse it if its bootstrap file has several servers. The node id in the request
+            # tells which kind of file the client has. A file whose first server entry is a list of addresses counts
+            # too: Go and Java can't use that entry, and rely on the entries after it.
             return self._id in (ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK)
         if self._id != ID_WITH_FALLBACK or refused.count(peer) >= REFUSALS:
             return False

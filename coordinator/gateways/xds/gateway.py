@@ -14,7 +14,7 @@ from coordinator.plugins.interface import Host, User
 
 SERVICE = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 REFUSED_MAX = 4_096
-"""How many refusals are remembered for `Client.should_fall_back`."""
+"""How many refused streams are remembered for `Client.should_fall_back`."""
 
 
 def setup(host: Host) -> None:

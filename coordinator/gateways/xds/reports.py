@@ -25,7 +25,7 @@ class Reports(Collector):
     def __init__(self) -> None:
         self.streams = 0
         self.targets = Counter[str]()
-        """The number of targets that each user follows."""
+        """For each user, the number of targets (such as `xds:///payments`) to which its streams are subscribed."""
         self.target_count = 0
         self._rejections = 0
         self._omissions = 0
@@ -33,7 +33,7 @@ class Reports(Collector):
         """For each log message, the start of its rate-limit period and the clients or services logged since then."""
 
     def count_targets(self, user: str, more: int) -> None:
-        """Adds `more`, which may be negative, to the number of targets that a user follows."""
+        """Adds `more`, which may be negative, to the number of targets that a user is subscribed to."""
         self.target_count += more
         self.targets[user] += more
         if not self.targets[user]:
@@ -47,7 +47,7 @@ class Reports(Collector):
             log.warning(message, client=client, user=user, type=kind, why=why[:TEXT_SIZE_MAX])
 
     def omitted(self, instance: Instance, why: str) -> None:
-        """Notes that an instance is missing in an assignment."""
+        """Counts and logs that an instance was left out of the endpoints that xDS clients get."""
         self._omissions += 1
         message = "xDS clients don't get an instance"
         if self._may_log(message, instance.service):

@@ -20,7 +20,10 @@ _MANAGER = _TYPES + "extensions.filters.network.http_connection_manager.v3.HttpC
 _ROUTER = _TYPES + "extensions.filters.http.router.v3.Router"
 
 EJECTION_S = 10
-"""How long a failing endpoint is ejected. Clients multiply this time by the number of consecutive ejections."""
+"""How long clients eject (stop calling) a failing endpoint.
+
+Clients multiply this time by the number of consecutive ejections.
+"""
 FAILED_PERCENT = 85
 """An endpoint is ejected if more than this percentage of its calls in one second have failed."""
 CALLS_MIN = 2
@@ -32,7 +35,7 @@ def _text(number: int, text: str) -> bytes:
 
 
 def _wrapped(number: int, value: int) -> bytes:
-    """Returns a field that is a UInt32Value, or a Duration in seconds."""
+    """Encodes a field of type UInt32Value or Duration (in seconds). Both types have the same encoding."""
     return field(number, varint_field(1, value))
 
 
@@ -42,7 +45,7 @@ def resource(type_url: str, name: str, content: bytes) -> bytes:
 
 
 def response(type_url: str, version: str, resources: Iterable[bytes]) -> EncodedMessage:
-    """Returns a response. Its nonce is its version, so that many streams can share the encoded response."""
+    """Encodes a DiscoveryResponse. The version also serves as the nonce, so many streams can share the bytes."""
     head = DiscoveryResponse(version_info=version, type_url=type_url, nonce=version)
     return EncodedMessage(b"".join((head.SerializeToString(), *resources)))
 
@@ -81,7 +84,7 @@ def cluster(assignment: str, *, ejects: bool) -> bytes:
 
 
 def endpoint(packed: bytes, port: int, revision: int = 0) -> bytes:
-    """Returns an endpoint of a locality. `packed` is its IP address.
+    """Encodes one endpoint, to be passed to `locality`. `packed` is its IP address in binary form.
 
     `revision` is the revision of the instance's registration. It is sent as the host name, so that grpcio connects anew
     when it changes.
@@ -91,11 +94,17 @@ def endpoint(packed: bytes, port: int, revision: int = 0) -> bytes:
 
 
 def locality(zone: str, name: str, priority: int, weight: int, endpoints: Iterable[bytes]) -> bytes:
-    """Returns a group of endpoints in an assignment. Clients use the lowest `priority` number that works."""
+    """Encodes a locality, which is a group of endpoints in an assignment.
+
+    Among the localities with reachable endpoints, clients use those with the lowest `priority` number.
+    """
     place = field(1, _text(2, zone) + _text(3, name))
     return field(2, place + b"".join(endpoints) + _wrapped(3, weight) + varint_field(5, priority))
 
 
 def refusal(why: str) -> bytes:
-    """Returns an assignment, without its name, that drops all calls. Some clients show `why` in the calls' errors."""
+    """Encodes an assignment that makes clients fail all calls. `resource` adds its name field.
+
+    Some clients show `why` in the calls' errors.
+    """
     return field(4, field(2, _text(1, why) + field(2, varint_field(1, 100))))

@@ -1,8 +1,9 @@
 """Serves one client's stream of the Aggregated Discovery Service, in xDS's "state of the world" variant.
 
 Each request names all resources of one type that the client wants. A response with listeners or clusters must contain
-all requested resources, because the client treats a missing resource as deleted. A response with assignments contains
-only the assignments that are new to the client. DESIGN.md explains what happens on a stale member.
+all requested resources, because the client treats a missing resource as deleted. A response with assignments (lists of
+endpoints) contains only the assignments that are new to the client. DESIGN.md explains what happens on a stale member,
+whose data may be outdated.
 """
 
 from __future__ import annotations
@@ -31,11 +32,12 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
-"""The maximum size of a target's name. It keeps the listeners of a stream within the 4 MiB that clients accept."""
+"""The maximum size of a target's name. It keeps a response with all listeners below the clients' 4 MiB limit."""
 NOWHERE = "/no instance that this caller may use"
 """A target that never has an endpoint, as it names no service.
 
-grpc-java shows this name in its errors. grpc-js is never sent this target's assignment, so its calls wait.
+grpc-java shows this name in its errors. grpc-js is never sent this target's assignment, so that client's calls to the
+target wait instead of failing.
 """
 RIGHTS_CHECK_S = 1.0
 """How often the user's rights are checked again for a target that was refused for lack of permission."""
@@ -50,7 +52,7 @@ _NO_STATE = Assignment(resources.refusal("the xDS server is not current"))
 
 
 class _Diverted(Exception):
-    """Ends a stream without an error."""
+    """Raised to end a stream with the status OK, so that the client reconnects to another member."""
 
 
 def unserved(what: str) -> RequestError:
@@ -63,7 +65,7 @@ def unserved(what: str) -> RequestError:
 
 
 class DiscoveryStream:
-    """Serves one stream. Each target has a task that sends the target's changes."""
+    """Serves one stream. For each target, such as `xds:///payments`, a task sends the changes of its endpoints."""
 
     def __init__(
         self,
@@ -126,7 +128,7 @@ class DiscoveryStream:
     # --- a stale member -----------------------------------------------------------------------------
 
     async def _catch_up(self) -> None:
-        """Catches up by a linearizable read, but gives up if this member is or becomes stale. Raises RequestError."""
+        """Catches up with the leader, but gives up if this member is or becomes stale. Raises RequestError."""
         deadline = deadline_of(self._stream, self._node.timing)
         # Ignore staleness here, because `_guard_freshness` decides how the stream ends.
         with suppress(NotCurrent):
@@ -182,7 +184,7 @@ class DiscoveryStream:
                 self._start_over()
 
     async def _recovers_by(self, deadline: float) -> bool:
-        """Returns whether this member becomes current before the deadline.
+        """Returns whether this member stops being stale before the deadline.
 
         Ends the stream if the member may not serve its last known state. A stream of grpc-js stays open, because that
         client treats a resource as missing if a request for it gets no answer (see DESIGN.md).
@@ -278,8 +280,8 @@ class DiscoveryStream:
         if everything and not self._client.agent.startswith("gRPC"):
             raise unserved("requests for all resources of a type, as Envoy sends them")
         served = frozenset(name for name in names if len(name.encode()) <= NAME_SIZE_BYTES_MAX)
-        # Ignore names that are too long, unless no other name is left. The only way to report them is to end the
-        # stream, which would cut off the program's other targets.
+        # Ignore names that are too long. Reporting them would mean ending the stream, which also carries the client's
+        # other targets. So raise an error only if all names are too long.
         if names and not served:
             size = max(len(name.encode()) for name in names)
             raise too_large("the size of an xDS target in bytes", size, NAME_SIZE_BYTES_MAX)
@@ -344,8 +346,8 @@ class DiscoveryStream:
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
         if old and self._client.is_a(C_CORE):
-            # Empty the removed localities first. Otherwise, gRPC's C core keeps the connections of a removed locality,
-            # and retries them ever more slowly.
+            # If the update removes localities (groups of endpoints), first send them without their former endpoints.
+            # Otherwise, gRPC's C core keeps the connections of a removed locality, and retries them ever more slowly.
             await self._replace(name, await new.vacating(old, TimeSlicer(self._node.user)))
         await self._replace(name, new)
 

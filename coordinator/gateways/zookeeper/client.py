@@ -24,7 +24,7 @@ class Link(Protocol):
         ...
 
     def notify(self, event: bytes) -> None:
-        """Sends an event."""
+        """Sends an encoded watch event to the client."""
         ...
 
     def renewed(self) -> None:
@@ -46,7 +46,7 @@ class Client:
         self.proven: list[Identity] = []
         """The identities that the client has proven, by its address, certificate or password."""
         self.identities: tuple[Identity, ...] = ()
-        """The identities that ACLs are checked against: `proven`, plus SUPER if the client bypasses ACLs."""
+        """The identities for ACL checks: `proven`, plus the superuser identity SUPER if the client bypasses ACLs."""
         self.unrestricted = False
         """Whether the client has all rights to keys, because its user has the role root or authentication is off."""
         self.imports = False
@@ -65,12 +65,12 @@ class Client:
         self.renewed_at = 0.0
         """The time at which the most recent confirmed renewal was sent to the leader."""
         self.renewal_due_since = 0.0
-        """The time since which a renewal has been waiting for the leader, or 0 if none is waiting."""
+        """Since when a renewal of the session has awaited the leader's confirmation, or 0 if no renewal is pending."""
         self.renewal_planned = False
         self.renewal_timer: asyncio.TimerHandle | None = None
 
         self.watched: tuple[set[bytes], ...] = (set(), set(), set(), set())
-        """The paths for each kind of watch."""
+        """The znode paths that the client watches, in one set for each kind of ZooKeeper watch."""
         self.watcher = ""
         """The user against whose watch limit this client's watches count."""
 

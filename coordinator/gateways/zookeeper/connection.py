@@ -39,13 +39,14 @@ UNANSWERED_BYTES = 4 << 20
 UNANSWERED_MAX limits their number in the same way.
 """
 OVERTAKEN_MAX = 32
-"""The maximum number of queued reads that a write may overtake. A listing counts as several reads.
+"""The maximum number of a client's earlier reads that may still be queued when its write is proposed.
 
 These reads must be executed before the write is applied, even if the client is not reading from its socket. Their
-replies then wait in memory. So a write that follows more reads is not proposed until some of them are answered.
+replies then wait in memory. So if more reads are queued, the write waits until some of them are answered. A read that
+returns a list, such as `getChildren`, counts as several reads.
 """
 UNSENT_BYTES = 256 << 10
-"""No further requests are read while a client has more unsent data than this."""
+"""No further requests are read while more bytes than this wait to be sent to the client."""
 UNSENT_EVENTS_BYTES_MAX = 16 << 20
 """A client that lets more bytes of events than this pile up is disconnected."""
 PING_BYTES = 12
@@ -94,7 +95,7 @@ class Connection(asyncio.Protocol):
         self._frames = jute.Frames(ANONYMOUS_FRAME_BYTES_MAX)
         self._greeted = False
         self._held: tuple[int, Request, int] | None = None
-        """A request that can't begin yet (see `_begin`), with its xid and its size."""
+        """A request that can't begin yet (see `_begin`), with its xid (request id) and its size."""
         self._turns: deque[_PendingRequest] = deque()
         self._turns_size = 0
         self._turns_weight = 0
@@ -325,8 +326,9 @@ class Connection(asyncio.Protocol):
         if SUPER in client.identities:
             frames.size_bytes_max += RESTORE_EXTRA_BYTES
         idle = known and not (self._turns or client.read_only or self._blocked())
-        # Disconnect a client whose session does not exist. It may never have got one: a session is opened only after
-        # the login, and authentication may have been turned off before that. `writer` is then None.
+        # Disconnect a client whose session does not exist. `writer` is None if the client never got a session. That
+        # happens if the gateway was waiting for a login before it opened the session, and authentication was turned off
+        # meanwhile.
         if idle and not (client.writer and self._service.node.state.session(client.session)):
             self.abort("session_ended")
         while not self._blocked() and (self._held is not None or frames.unread_bytes):
@@ -462,7 +464,7 @@ class Connection(asyncio.Protocol):
             self._keep(turn, self._read(turn.xid, turn.request, zxid), zxid)
 
     def _keep(self, turn: _PendingRequest, reply: bytes | asyncio.Task[bytes], zxid: int) -> None:
-        """Stores the result of a read that can't be answered yet. Later events wait for its reply."""
+        """Stores the result of a read that can't be answered yet. Later watch events are sent after its reply."""
         turn.zxid, turn.events = zxid, []
         self._early.append(turn)
         if isinstance(reply, bytes):
@@ -552,8 +554,8 @@ class Connection(asyncio.Protocol):
             if self._transport.get_extra_info("ssl_object") is None:
                 self._transport.write(b"".join(out))
             else:
-                # Send each message in its own TLS record. kazoo waits for its socket after each message, so it would
-                # overlook a second message in the same record.
+                # Send each message in its own TLS record. The client library kazoo waits for new data on its socket
+                # after each message, so it would overlook a second message in the same record.
                 for message in out:
                     self._transport.write(message)
         if not (self._full or self._early):

@@ -60,7 +60,10 @@ def _attribute(kind: str, value: str) -> str:
 async def authenticate(
     client: Client, request: Auth, passwords: Mapping[str, str], logins: Logins
 ) -> bytes:
-    """Carries out `addauth` or a step of SASL. `passwords` are for SASL. Raises Refusal and RequestError."""
+    """Handles an `addauth` request, or one message of a SASL exchange. Raises Refusal and RequestError.
+
+    `passwords` maps the names of SASL users to their passwords.
+    """
     try:
         if request.op == Op.SASL:
             return jute.buffer(await _sasl_step(client, request.secret, passwords, logins))
@@ -85,7 +88,8 @@ async def _add_auth(client: Client, request: Auth) -> None:
     elif request.scheme != b"ip" and not (
         request.scheme == b"x509" and client.caller.peer_certificate
     ):
-        # Refuse all other schemes. `ip` and `x509` need no `addauth`, but are accepted because clients may send it.
+        # Refuse all other schemes. Clients get `ip` and `x509` identities automatically, but some send `addauth` for
+        # them anyway, so those two are accepted.
         raise Refusal(Error.AUTH_FAILED)
 
 
@@ -99,8 +103,9 @@ async def _sasl_step(
         client.sasl = Exchange(passwords)
         return client.sasl.challenge()
     user, last = exchange.verify(token)
-    # The passwords in the JAAS file are also those of the cluster's users, so SASL must not allow unlimited guessing.
-    # Count a wrong SASL response as a failed login, so that the limits on failed logins apply.
+    # The SASL passwords (from the JAAS configuration file) are also the login passwords of the cluster's users, so SASL
+    # must not allow unlimited guessing. Count a wrong SASL response as a failed login, so that the limits on failed
+    # logins apply.
     accounts = client.caller.node.state.accounts
     if not _has_user(client):
         await client.caller.log_in(user, passwords[user] if last else secrets.token_hex())
