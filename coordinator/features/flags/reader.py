@@ -47,12 +47,12 @@ class StoredFlag:
 
 
 def key_of(name: str) -> bytes:
-    """Returns the key of a flag."""
+    """Returns the key that stores a flag's definition."""
     return PREFIX + encode_name(name)
 
 
 def printable(name: str) -> str:
-    """Returns a name for replies. Bytes that are not UTF-8 are escaped; a flag with such a name is faulty."""
+    """Returns a flag's name for use in replies. Bytes that are not UTF-8, which make a flag invalid, are escaped."""
     return encode_name(name).decode(errors="backslashreplace")
 
 
@@ -114,7 +114,7 @@ class FlagReader:
         return kvs
 
     async def read(self, kv: KeyValue, slicer: TimeSlicer) -> StoredFlag:
-        """Returns the flag in a version of its key."""
+        """Returns the flag that is parsed from the value of `kv`, using the cache if possible."""
         known = self._known.get(kv.key)
         if len(kv.value) > QUICK_BYTES and not _is_of(known, kv):
             await slicer.pause()
@@ -138,7 +138,7 @@ class FlagReader:
         return found
 
     async def _earlier(self, kv: KeyValue, slicer: TimeSlicer) -> Flag | None:
-        """Returns the newest valid definition before a version. Reads only versions that were not read before."""
+        """Returns the newest valid definition in the key's history before `kv`. Skips versions already searched."""
         known = self._known.get(kv.key)
         if (
             known is not None
@@ -167,7 +167,7 @@ class FlagReader:
                         return read_flag(name_of(kv.key), before.value)
 
     async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
-        """Checks whether the write at `revision` has scheduled steps, although the rollout was stopped or lowered.
+        """Checks whether the write at `revision` left steps scheduled in a rollout that had been stopped or lowered.
 
         Returns the stopped rollout to write instead, or None if the written rollout may keep its scheduled steps.
         """
@@ -184,7 +184,7 @@ class FlagReader:
         return overruled(versions)
 
     def forget(self, key: bytes) -> None:
-        """Frees the memory of a deleted flag."""
+        """Removes a deleted flag from the cache."""
         self._known.pop(key, None)
 
     def known_keys(self) -> list[bytes]:

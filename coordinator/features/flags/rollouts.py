@@ -1,8 +1,8 @@
 """Advances the gradual rollouts of feature flags.
 
-The runner takes a rollout's next step when that is due, and ends a rollout when the health of a service crosses one of
-the rollout's gates (its limits). It also removes the remaining steps of a rollout that was lowered or stopped, because
-a client that writes a flag's key directly may have left those steps in place.
+The runner takes a rollout's next step when that is due, and ends a rollout when a gate is crossed. A gate is a
+threshold for the health of a service. The runner also removes the remaining steps of a rollout that was stopped or
+whose percentage was lowered, because a client that writes a flag's key directly may have left those steps in place.
 
 The runner runs on every node, so a rollout continues when a node fails. The leader makes a due change at once. The
 other nodes make it soon afterwards if the leader has not. No change is made twice, because a write succeeds only if the
@@ -72,17 +72,17 @@ class RolloutRunner:
         self._gated: dict[str, set[str]] = {}
         """For each service, the flags whose active rollouts have a gate on that service."""
         self._crossed: dict[str, float] = {}
-        """When this node noticed that a gate of a flag is crossed."""
+        """For each flag, the time at which this node noticed that one of its rollout's gates is crossed."""
         self._unchecked: dict[str, None] = {}
         """The flags to check next, as an ordered set."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
         """The timers that schedule the next check of each flag."""
         self._health: dict[str, tuple[int, int]] = {}
-        """Caches each service's numbers of healthy and of all instances, until the service changes."""
+        """Caches `(healthy instances, all instances)` for each service, until the service changes."""
         self._wake = asyncio.Event()
 
     def register(self, background: Background) -> None:
-        """Registers the tasks."""
+        """Registers the background tasks that watch flags and services, and that advance rollouts."""
         background.task("rollouts: follow flags", self._follow_flags)
         background.task("rollouts: follow services", self._follow_services)
         background.task("rollouts: advance", self._act)
@@ -90,7 +90,7 @@ class RolloutRunner:
     # --- following flags and services ---------------------------------------------------------------
 
     async def _follow_flags(self) -> None:
-        """Keeps the active rollouts current."""
+        """Watches the flags' keys, and updates `_active` when they change."""
         with follow_prefix(self._node, EVERY) as flags:
             while True:
                 update = await flags.next()
@@ -126,7 +126,7 @@ class RolloutRunner:
                 self._check(stored.name)
 
     async def _overruled(self, stored: StoredFlag, slicer: TimeSlicer) -> Rollout | None:
-        """Returns the rollout without its steps if they must be removed, and None otherwise.
+        """Returns the rollout without its steps if it was stopped or lowered but still has steps, and otherwise None.
 
         Deciding this normally needs the key's history. The history is skipped if the runner has already checked the
         previous version, and the new version does not lower the percentage.
@@ -247,7 +247,7 @@ class RolloutRunner:
         )
 
     def _fault(self, rollout: Rollout) -> str | None:
-        """Returns why the health of a service ends a rollout, or None if no gate is crossed."""
+        """Returns a message that says which gate of the rollout is crossed, or None if no gate is crossed."""
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:

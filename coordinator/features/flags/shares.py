@@ -1,7 +1,7 @@
 """Calculates which fraction of users gets each variant of a flag, from its rule, rollout and default together.
 
-The fractions are calculated, not sampled. The operator `fractional` and the rollout divide users by the same hash. So a
-group of users is a range of hash values, written as fractions of the whole range.
+The fractions are calculated, not sampled. Both the rollout and the rule operator `fractional` split users by the same
+hash of the user's id. So a group of users is a range of hash values, written as fractions of the whole range.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class _Unknown(Exception):
 
 
 def groups_of(flag: Flag) -> list[Group]:
-    """Returns the groups of users of an enabled flag with their variants, in the order of the rule's conditions."""
+    """Groups users by the conditions of an enabled flag's rule, and returns each group's percentages per variant."""
     groups = []
     for when, result in _branches(flag, flag.definition.targeting or None):
         groups.append(group := Group(when=when))
@@ -126,7 +126,7 @@ class _Tally:
         self._shares: dict[str | None, float] = defaultdict(float)
 
     def of(self, rule: Any) -> list[Share]:
-        """Returns the shares that a rule leads to, the largest first. Raises _Unknown."""
+        """Returns the percentage of users that `rule` gives each variant, the largest first. Raises _Unknown."""
         self._add(rule, 0.0, 1.0, None)
         found = sorted(self._shares.items(), key=lambda item: -round(item[1], 9))
         return [

@@ -22,7 +22,7 @@ from coordinator_common.flags.table import encode_name
 
 PERIOD_S = 60.0
 ORPHANS_MAX = 10_000
-"""The maximum number of records of deleted flags that are removed with one write."""
+"""One write removes at most this many records whose flags have been deleted."""
 PAGE_RECORDS = 500
 WRITE_S = 5.0
 STOP_S = 0.3
@@ -46,7 +46,7 @@ class UseRecorder:
         """The flags that were evaluated since the last call of `record`."""
 
     def register(self, background: Background) -> None:
-        """Registers the task. When the node stops, the remaining records are written."""
+        """Arranges for the records to be written periodically, and once more when the node stops."""
         background.on_stop(lambda: self.record(STOP_S))
         background.task("flags: record their use", self._run)
 

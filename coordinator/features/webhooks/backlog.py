@@ -17,7 +17,7 @@ from coordinator.node.reads.watches import MatchedBatch
 from coordinator.settings.core import KIB
 
 COMBINED_BYTES_MAX = 64 * KIB
-"""The largest body with several revisions. Common web frameworks accept this size by default."""
+"""The size limit for a request body that combines revisions. Common web frameworks accept this size by default."""
 SMALL_BYTES = 4 * KIB
 """A body up to this size is unlikely to fail because of its size."""
 GROW_AFTER = 16
@@ -28,7 +28,7 @@ A request counts only if it was answered quickly, and was larger than half of th
 
 
 def changes_in(batches: Iterable[MatchedBatch]) -> Iterator[Change]:
-    """Yields the changes of some revisions, except those of the webhooks' own keys, which contain secrets."""
+    """Yields the changes in `batches`. Skips the keys that store webhooks, because they contain secrets."""
     for batch in batches:
         events = [event for event in batch.events if not event.key.startswith(ROOT)]
         for offset, event in enumerate(events):
@@ -64,7 +64,7 @@ class Backlog:
         """
         progress = self._progress()
         if (plan := progress.request) is None:
-            # Nodes of older releases save no plan, but they do save the revision of a failed request.
+            # Older releases don't save which changes a request contains, only the last revision of a failed request.
             count = sum(each.batch.revision <= progress.attempted for each in self._changes)
             fits = count and count <= self._fitting_changes(self._size_max)
             return self._request(count, self._size_max) if fits else None
@@ -83,7 +83,7 @@ class Backlog:
 
     def next(self) -> Request:
         """Returns a request with the oldest changes. There must be at least one."""
-        # Each revision is first offered as a whole, even if the target has refused other revisions of that size.
+        # Try to send each revision in one request first, even if the target has refused other revisions of that size.
         return self._within(self._limit if self._changes[0].offset else self._size_max)
 
     def smaller(self, request: Request, refusal: NotDelivered, times: int) -> Request | None:
@@ -141,7 +141,7 @@ class Backlog:
         return self._request(min(count, count_max or count), self._size_max)
 
     def _fitting_revisions(self) -> int:
-        """Returns the number of changes in the whole revisions that may be combined."""
+        """Returns how many of the oldest changes fit into one request without splitting a revision."""
         if self._changes[0].offset:
             return 0
         # The fields around the events take less than 100 bytes, besides the webhook's id.

@@ -44,9 +44,9 @@ ALL_DEFINITIONS = Selector(DEFINITIONS, DEFINITIONS[:-1] + b"0")
 PROGRESS = ROOT + b"progress/"
 
 DELIVERIES_MAX = 10
-"""How many of a webhook's last requests are kept."""
+"""The number of recent requests that are listed in `Progress.deliveries`."""
 
-# The stored numbers have bounds, because clients may write these keys, too.
+# Clients can write these keys directly, so numbers are checked against these ranges when they are decoded.
 TimeMs = Annotated[int, msgspec.Meta(ge=0, lt=1 << 47)]
 
 
@@ -93,7 +93,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     deliveries: Annotated[tuple[Sent, ...], msgspec.Meta(max_length=DELIVERIES_MAX)] = ()
     """The last requests, newest first."""
     request: Plan | None = None
-    """The plan of the latest request with changes after `revision`. The target may already have received it."""
+    """Describes the latest request whose changes go beyond `revision`. The target may already have received it."""
 
     @property
     def attempted(self) -> int:
@@ -129,13 +129,13 @@ class Webhook(msgspec.Struct, frozen=True):
         return slot_of("webhooks", self.id)
 
     def having(self, **changes: object) -> Put:
-        """Returns the write with which a member changes fields of the definition. The owner is preserved."""
+        """Returns a `Put` that stores the definition with the given fields changed. The owner is preserved."""
         definition = msgspec.structs.replace(self.definition, owner=self.owner, **changes)
         return Put(definition_key(self.id), msgspec.json.encode(definition))
 
 
 def new_secret() -> str:
-    """Returns a random secret, in the form of Standard Webhooks."""
+    """Returns a random signing secret, in the format of the Standard Webhooks specification."""
     return SECRET_PREFIX + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
 
 

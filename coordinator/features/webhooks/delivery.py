@@ -47,7 +47,7 @@ log = structlog.get_logger()
 
 
 class Delivery:
-    """One webhook, while this node delivers it."""
+    """Sends one webhook's changes to its target (the HTTP server), while the webhook is assigned to this node."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Delivery:
         metrics: WebhookMetrics,
         settings: WebhookSettings,
     ) -> None:
-        """`owner` is the node, limited to the rights of the webhook's owner.
+        """`owner` gives access to this node with only the rights of the webhook's owner.
 
         `save` and `pause` return whether their write was applied. `confirmed` returns whether it is certain that no
         other node delivers this webhook.
@@ -171,8 +171,9 @@ class Delivery:
         if self._saved.request == request.plan:
             self._failed_saves = 0
             return True
-        # An alarm or a quota may keep the plan from being saved for a long time. After `SAVE_ATTEMPTS` failures, send
-        # the request anyway. The risk is that a node which takes over repeats the changes with another request id.
+        # A cluster alarm (such as for lack of space) or a quota may keep the plan from being saved for a long time.
+        # After `SAVE_ATTEMPTS` failures, send the request anyway. The risk is that a node which takes over repeats the
+        # changes with another request id.
         self._failed_saves += 1
         if self._failed_saves == SAVE_ATTEMPTS:
             log.warning(
@@ -211,7 +212,7 @@ class Delivery:
         return sent
 
     def _with(self, sent: Sent) -> tuple[Sent, ...]:
-        """Returns the last requests, including a new attempt."""
+        """Returns `Progress.deliveries`, the list of recent requests, updated with the attempt `sent`."""
         earlier = self._progress.deliveries
         if earlier and earlier[0].error:
             # After a failure, every attempt is a retry, so update the newest entry instead of adding one.

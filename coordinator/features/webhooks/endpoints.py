@@ -36,7 +36,9 @@ TextPrefix = Annotated[
 Base64Prefix = Annotated[
     str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
 ]
-Service = Annotated[str, Meta(description="Deliver changes of the keys of this service.")]
+Service = Annotated[
+    str, Meta(description="Deliver changes of the keys that store this service and its instances.")
+]
 Paused = Annotated[
     bool,
     Meta(
@@ -211,7 +213,7 @@ class WebhookApi:
         return Webhooks(webhooks=list(map(_reply, await self._manager.list_all(_client(call)))))
 
     async def show_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookReply:
-        """Returns a webhook, and whether its target accepts requests."""
+        """Returns a webhook with its delivery status."""
         return _reply(await self._manager.show(_client(call), query.id))
 
     async def create_webhook(self, call: HttpCall, body: NewWebhook) -> CreatedWebhook:

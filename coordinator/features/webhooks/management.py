@@ -1,6 +1,6 @@
 """Creates, shows, changes, tests and deletes webhooks, for all interfaces.
 
-Users see and change their own webhooks; the role root sees and changes all webhooks. The member writes the webhooks'
+Users see and change their own webhooks; the role root sees and changes all webhooks. This node writes the webhooks'
 keys as the system user, so users need no access to those keys. Methods raise RequestError.
 """
 
@@ -54,7 +54,7 @@ from coordinator_common.check_definitions import InvalidCheck
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10
-"""The maximum number of attempts of a change that conflicts with concurrent changes."""
+"""The maximum number of times that a write is tried when it conflicts with concurrent writes."""
 LOOKUP_S = 2.0
 _CHANGED = "others change webhooks at the same time"
 
@@ -225,7 +225,7 @@ class WebhookManager:
             )
 
     async def _check_url(self, url: str) -> None:
-        """Raises RequestError if nothing may be sent to a URL. A host that can't be resolved yet is no error."""
+        """Raises RequestError if the URL is invalid or not allowed. A host that can't be resolved yet is accepted."""
         self._require_networks()
         try:
             target = parse_url(url)

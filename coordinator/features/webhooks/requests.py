@@ -44,7 +44,7 @@ class Request(NamedTuple):
 
 @dataclass
 class Change:
-    """A change of a key, with its position in its revision. Only changes that the webhook delivers are counted."""
+    """A change of a key. `offset` is its index among the changes of its revision that the webhook delivers."""
 
     batch: MatchedBatch
     event: Event
@@ -80,7 +80,7 @@ def encode_event(last: Change, changes: list[msgspec.Raw]) -> msgspec.Raw:
 def changes_request(
     webhook: str, revision: int, changes: Sequence[Change], change_bytes_max: int
 ) -> Request:
-    """Returns the request with some changes. Everything up to `revision` is delivered already."""
+    """Builds the request that delivers `changes`. Everything up to `revision` is delivered already."""
     events = []
     for number, group in groupby(changes, lambda change: change.batch.revision):
         part = list(group)
@@ -108,5 +108,5 @@ def trial_request(webhook: str, revision: int) -> Request:
 
 def _request(type: str, webhook: str, revision: int, events: list[msgspec.Raw]) -> Request:
     body = msgspec.json.encode(Body(type=type, webhook=webhook, revision=revision, events=events))
-    # The same content has the same id, whichever node sends it.
+    # The id is a hash of the body, so a repeated request keeps its id even if another node sends it.
     return Request(hashlib.blake2b(body, digest_size=16).hexdigest(), body, revision)

@@ -70,7 +70,7 @@ class WebhookRunner:
         """The webhooks that should be delivered, by this or another node."""
         self._running: dict[str, tuple[Webhook, asyncio.Task[None]]] = {}
         self._ending: dict[str, asyncio.Task[None]] = {}
-        """Cancelled deliveries that still save their progress."""
+        """The delivery tasks that were cancelled but are still saving their progress, by webhook id."""
 
     def register(self, background: Background) -> None:
         """Registers the tasks. A stopping node saves each webhook's progress before other nodes take over."""
@@ -104,7 +104,7 @@ class WebhookRunner:
                 self._reconcile()
 
     def _reconcile(self) -> None:
-        """Delivers exactly the webhooks of the slots that this node holds."""
+        """Starts and cancels delivery tasks, so that one runs for each webhook in this node's slots."""
         held = self._assignment.held
         wanted = {id: webhook for id, webhook in self._webhooks.items() if webhook.slot in held}
         for id, (webhook, task) in list(self._running.items()):

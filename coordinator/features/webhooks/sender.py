@@ -54,7 +54,7 @@ class NotDelivered(Exception):
         self.status = status
         """The HTTP status of the answer, or 0 if there was no answer."""
         self.retry_after_s = retry_after_s
-        """The pause that the target asked for, which may be infinite."""
+        """The delay that the target asked for with `Retry-After`. It may be infinite."""
         self.too_large = status == 413
         self.timed_out = timed_out or status in (408, 504)
         """Whether the request was sent but timed out, either on this node or as reported by status 408 or 504."""
@@ -68,7 +68,7 @@ class NotDelivered(Exception):
 
 
 def retry_after_s(headers: Mapping[str, str]) -> float:
-    """Returns the pause that an answer asks for (RFC 9110, section 10.2.3); 0 if there is no valid one."""
+    """Returns the delay in the `Retry-After` header (RFC 9110, section 10.2.3), or 0 if it is missing or invalid."""
     value = headers.get("Retry-After", "").strip()
     if value.isascii() and value.isdigit():
         return float(value)
@@ -135,7 +135,7 @@ class Sender:
         return self._session
 
     async def attempt(self, request: Request) -> tuple[Sent, NotDelivered | None]:
-        """Sends a request once. Returns the result, and the refusal if it was not accepted."""
+        """Sends a request once. Returns a record of the attempt, and the error (None if the target accepted it)."""
         time_ms, began = int(self._now_s() * 1000), time.perf_counter()
         try:
             status, error, failure = await self.send(request.id, request.body), "", None
@@ -145,7 +145,7 @@ class Sender:
         return Sent(time_ms, max(request.revision, 0), 1, duration_ms, status, error), failure
 
     async def send(self, id: str, body: bytes) -> int:
-        """Returns the status with which the target accepted a request. Raises NotDelivered.
+        """Sends a request, and returns the target's 2xx status. Raises NotDelivered for any other outcome.
 
         `id` must stay the same if the request is repeated.
         """

@@ -17,7 +17,7 @@ from coordinator_client.pb import webhook_pb2 as pb
 
 
 class WebhookService:
-    """The methods for the webhooks of one user."""
+    """Implements the service's gRPC methods with the rights of one user."""
 
     def __init__(self, host: Host, manager: WebhookManager, node: UserNode) -> None:
         self._host = host

@@ -10,7 +10,7 @@ from coordinator.node.interface import State
 from coordinator.state.consul.sessions import ROOT
 
 TEXTS = ROOT + b"acl/"
-"""The prefix of the keys with the accounts' texts. Users other than root may be able to write these keys."""
+"""The prefix of the keys that store rules and descriptions. Users other than root may be able to write these keys."""
 
 
 def is_missing(state: State, key: bytes) -> bool:

@@ -70,10 +70,10 @@ class LongList(NamedTuple):
 
 
 class Pieces(NamedTuple):
-    """The members of a JSON array or object, which are encoded lazily, one at a time."""
+    """The elements of a JSON array, or the fields of an object, which are encoded lazily, one at a time."""
 
     members: Iterator[bytes]
-    """The encoded members. Empty members are skipped. The iterator may raise RequestError."""
+    """The encoded elements or fields. Empty byte strings are skipped. The iterator may raise RequestError."""
     around: tuple[bytes, bytes] = (b"[", b"]")
 
 
@@ -136,7 +136,7 @@ class Answer:
             self._rest, self._lock, document = document, TurnLock(), document.around[0]
         self._body = Body(encoded(document))
         self.size_bytes = self._body.size_bytes + items * ITEM_SIZE_BYTES
-        """The estimated memory of the JSON that is encoded so far, plus the items from which it is made."""
+        """The estimated memory use of the JSON encoded so far, plus that of the source items."""
         self.grown: Callable[[Answer], None] = lambda _: None
         """A callback that runs whenever more of the answer has been encoded."""
         # The index is at least 1. With an index of 0, clients would ask again without a pause.
@@ -285,7 +285,8 @@ class Queries:
         answer = look()
         if answer.view is not None:
             edited = edited_at(self._node.state, user)
-            # Don't exceed the catalog's revision, or the client would miss changes that the catalog applies later.
+            # The service catalog can lag behind the keys. Cap the index at the catalog's revision, or the client would
+            # miss changes that the catalog applies later.
             edited = min(edited, self._catalog.seen) if catalog else edited
             answer.index, answer.changed = max(answer.index, edited), max(answer.changed, edited)
         return answer

@@ -105,7 +105,7 @@ class Call:
 
     @property
     def audience(self) -> Audience:
-        """The caller's `Audience`, which decides whether it gets a service's proxies instead of the instances."""
+        """The facts about the caller that decide whether lookups return a service's proxies or its instances."""
         proxies = self.boolean("proxies") if self.has("proxies") else None
         with suppress(ConsulError):
             forwarded = hdrs.X_FORWARDED_FOR in self.request.headers
@@ -210,7 +210,7 @@ class Call:
         variant: Hashable = None,
         exact_index: bool = False,
     ) -> web.Response:
-        """Answers a read, which blocks if the client has the current index or hash already.
+        """Answers a read request. If its `?index` or `?hash` is still current, first waits for the answer to change.
 
         `catalog` is passed to `read`. With `cached`, non-blocking requests also share the cached answer. `variant` must
         contain anything that the answer depends on besides the request, its user and the watched keys. `exact_index`
@@ -229,7 +229,8 @@ class Call:
                 return 0.0
 
         async def read() -> int:
-            # Only a `StaleWaitDeadline` lets the read keep waiting while this member is stale.
+            # While this member's data is stale, the read may wait for it to catch up, but only if the request's
+            # deadline is a `StaleWaitDeadline`.
             held = not self._stale and isinstance(self.deadline, StaleWaitDeadline)
             with self.node.freshness.required(stale_wait_s) if held else nullcontext():
                 return await self.read(catalog=catalog)

@@ -1,4 +1,4 @@
-"""Serves the catalog in DNS below Consul's domain, with Consul's names and negative answers.
+"""Answers DNS queries for services in Consul's domain, with the same name formats and error codes as Consul.
 
 [<tag>.]<service>.service[.<datacenter>[.dc]]
 _<service>._<tag or tcp>[.service[.<datacenter>[.dc]]]
@@ -70,7 +70,7 @@ from coordinator.state.model import SYSTEM
 
 _KINDS = (b"service", b"instances", b"node", b"addr", b"query")
 _FAMILIES = {A: ("lan_ipv4", 4), AAAA: ("lan_ipv6", 16)}
-"""For each type of record, the tag of the address that Consul prefers, and the size of such an address."""
+"""For A and AAAA records, the key in Consul's `TaggedAddresses` to prefer, and the address length in bytes."""
 QUERIED_INSTANCES_MAX = 10_000
 """The maximum number of instances that a prepared query examines, after filtering by its first required tag."""
 
@@ -250,7 +250,7 @@ class ConsulZone(Zone):
         return self._positive(query, self._addresses(query, (packed,)))
 
     def _names_at(self, packed: bytes) -> list[bytes]:
-        """Returns the names for a reverse lookup. As in Consul, a node's name replaces the names of its services."""
+        """Returns the PTR names for an IP address. As in Consul, a host's name is preferred to its services' names."""
         there = self._catalog.at(packed)[:INSTANCES_MAX]
         # Also look up the node by name, because none of its services may be registered at the node's address.
         on_node = self._on_node(node_name(str(ipaddress.ip_address(packed))))[:INSTANCES_MAX]
@@ -259,7 +259,7 @@ class ConsulZone(Zone):
         return names + [self._others.name_of(i.service) for i in there if i.interface != INTERFACE]
 
     def _node_at(self, packed: bytes, instances: Sequence[Instance]) -> list[bytes]:
-        """Finds the first instance whose node has the address `packed`. Returns the node's encoded name in a list."""
+        """Returns a list with the encoded DNS name of the first host of `instances` that has the address `packed`."""
         suffix = b".".join((b"node", self._datacenter, *self._domain)).decode()
         for instance in instances:
             own, name = own_of(instance), f"{instance.node}.{suffix}"
@@ -347,16 +347,16 @@ class ConsulZone(Zone):
 
 
 def _may_have_other(type: int, instance: Instance) -> bool:
-    """Returns False if the tagged address is certainly missing or equal to the main address.
+    """Returns False if the instance certainly has no `lan_ipv4` or `lan_ipv6` address that differs from its main one.
 
-    This quick test avoids decoding `own` for most instances.
+    This quick test avoids decoding the Consul-specific JSON in `Instance.own` for most instances.
     """
     tag, own = _FAMILIES[type][0], instance.own
     return tag.encode() in own and f'"{tag}":{{"Address":"{instance.address}"'.encode() not in own
 
 
 def _tagged(type: int, own: Own | None) -> bytes:
-    """Returns the tagged IP address of a service or a host for a type of record, or no bytes if it has none."""
+    """Returns the packed `lan_ipv4` (for A) or `lan_ipv6` (for AAAA) address of a service or host, or empty bytes."""
     if own is None or type not in _FAMILIES:
         return b""
     tag, size = _FAMILIES[type]

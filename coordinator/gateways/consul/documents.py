@@ -31,7 +31,7 @@ _Fold = Callable[[Any], Any]
 
 
 class Document(msgspec.Struct, kw_only=True):
-    """An object in a request. Field names match in any case, with or without underscores; null means the default.
+    """Base class for JSON objects in requests. Field names ignore case and underscores; null means the default.
 
     Unknown names are ignored, unless the class has `forbid_unknown_fields`, or they are in `_ABSENT`.
     """

@@ -29,7 +29,7 @@ The real overhead is smaller, but encoding an entry takes about as long as encod
 
 
 class Entry(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only=True, gc=False):
-    """A key in a reply."""
+    """A key with its value and metadata, in the JSON format of Consul's replies."""
 
     lock_index: int
     key: str
@@ -48,7 +48,7 @@ class Entries:
         self._limits = call.node.limits
 
     def key_of(self, name: bytes) -> bytes:
-        """Returns the key of an entry. Raises RequestError if it is too long."""
+        """Prepends `consul_prefix` to a Consul key. Raises RequestError if the result is too long."""
         key = self.prefix + name
         check_key_size(self._limits, "key", key)
         return key
@@ -100,7 +100,7 @@ def quoted(text: str) -> str:
 
 
 def no_session(text: str) -> ConsulError:
-    """Returns the error for a lock with a session that does not exist."""
+    """Returns the error for an attempt to lock a key with a session that does not exist."""
     if not text:
         return ConsulError(500, "missing session")
     return malformed(text) or ConsulError(500, f"invalid session {quoted(text)}")

@@ -29,7 +29,7 @@ _STATUSES = {
     Status.RESOURCE_EXHAUSTED: 429,
     Status.UNIMPLEMENTED: 501,
 }
-"""The HTTP status for each of our statuses. Any other becomes 500, the only status that Consul's clients retry."""
+"""Maps internal status codes to HTTP statuses. All others become 500, the only status that Consul's clients retry."""
 _STATUS_OF_REASON = {"LIMIT_EXCEEDED": 413, "TOO_SLOW": 408, "NOT_SET_UP": 403}
 
 
@@ -43,7 +43,7 @@ class ConsulError(RequestError):
 
 
 def translated(error: RequestError) -> ConsulError:
-    """Returns an error of the node in Consul's terms."""
+    """Converts an internal error to the HTTP status and message that Consul would send."""
     if isinstance(error, ConsulError):
         return error
     if error.reason in ("PERMISSION_DENIED", "LOGIN_REQUIRED"):

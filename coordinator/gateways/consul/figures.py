@@ -25,7 +25,8 @@ def metrics_reply(request: web.Request, figures: Iterable[Figure]) -> web.Respon
         return web.Response(
             body=text.encode(errors="replace"), headers={"Content-Type": _PROMETHEUS}
         )
-    # Report every metric as a gauge: Consul's counters and samples cover the last ten seconds, but ours are totals.
+    # Report every metric as a gauge. Consul's counters cover only the last ten seconds, whereas ours are running
+    # totals.
     gauges = [{"Name": name, "Value": value, "Labels": labels} for name, labels, value in figures]
     now = time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime())
     return reply({"Timestamp": now, "Gauges": gauges, "Points": [], "Counters": [], "Samples": []})

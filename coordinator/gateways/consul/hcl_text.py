@@ -25,7 +25,7 @@ _PLACE = re.compile(r"Line (\d+), column -?\d+(?:, index \d+)?: ([^;]*)")
 
 class _Parser(HclParser):  # type: ignore[misc]  # the library has no types
     def objectlist_flat(self, pairs: list[tuple[str, Any]], replace: bool) -> dict[str, Any]:
-        """Keeps repeated blocks apart, in a list. The library would mix the fields of two services."""
+        """Collects blocks with the same name in a list. The library would merge them, such as two `service` blocks."""
         found: dict[str, Any] = {}
         for name, value in pairs:
             if isinstance(found.get(name), dict | list) and isinstance(value, dict | list):
@@ -39,7 +39,7 @@ def _listed(value: dict[str, Any] | list[Any]) -> list[Any]:
 
 
 class _Tokens:
-    """The tokens of a text, with the escapes in strings replaced as in Go."""
+    """Wraps the HCL library's lexer, and resolves escape sequences in strings as Go does."""
 
     def __init__(self, text: str) -> None:
         self._text = text.replace("\\\\", _BACKSLASH)

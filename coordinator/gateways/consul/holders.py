@@ -26,10 +26,10 @@ KNOWN_S = 0.1
 
 
 class Holders:
-    """The sessions that appear in an answer, and that may hold locks."""
+    """The sessions that may hold locks on the keys that a blocking query returns."""
 
     def __init__(self, sessions: Iterable[int] | None, *, delayed: bool) -> None:
-        """`delayed` says whether the sessions' lock delays apply, as they do for a lock but not for a semaphore.
+        """`delayed` is True if a lock stays blocked for a while after its session ends. It is False for a semaphore.
 
         `sessions` is None if there are too many to examine. Any of them is then assumed to be about to end.
         """

@@ -1,6 +1,7 @@
 """The endpoint `coordinator/import`, an addition to Consul's API.
 
-It tells `import-consul` whether the caller's listings of keys and services are complete, and how much data fits.
+It tells `import-consul` whether the caller's listings of keys and services are complete, and how much data the cluster
+accepts.
 """
 
 from __future__ import annotations

@@ -93,7 +93,7 @@ class _Listing:
         return self._answer(self._list_of(names) if names or not call.name else None, kvs, parts)
 
     def _names_of_many(self, parts: tuple[Selector, ...], separator: bytes) -> Answer:
-        """Lists one level without reading every key below it. The answer's index is the cluster's revision."""
+        """Lists key names up to the next `separator`, without reading every key. Uses the current revision as index."""
         if not separator or parts != (self._selector,):
             raise _too_many()
         state = self._call.node.state

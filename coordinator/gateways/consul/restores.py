@@ -1,4 +1,4 @@
-"""`PUT snapshot`: restores Consul's data from an archive, by ordinary writes. DESIGN.md says which data."""
+"""Serves `PUT snapshot`, which restores an archive with ordinary writes. DESIGN.md lists what is restored."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ class Restores:
     async def _restore_nodes(self, call: Call, saved: Saved, slicer: TimeSlicer) -> list[str]:
         """Restores the Consul nodes that were registered with `catalog/register`, and their services.
 
-        This covers such nodes in the snapshot and such nodes in the current catalog.
+        If such a node exists now but is not in the snapshot, it is removed.
 
         Returns the instances that could not be restored, because their authors may no longer write them.
         """
@@ -161,9 +161,9 @@ class Restores:
     ) -> bool:
         """Restores an instance, and returns whether that was permitted.
 
-        The effect of some instances on other services depends on the rights of the user who wrote them (the author).
-        Such an instance is written as its original author, because root's rights could widen the effect. The result is
-        False if the author may no longer write the instance.
+        Some instances affect other services, but only as far as the user who registered them (the author) has rights to
+        those services. Such an instance is written as its original author, because root's rights could widen the
+        effect. The result is False if the author may no longer write the instance.
         """
         state, user = call.node.state, call.node
         stored = {} if now is None else stored_keys(now, state.get)

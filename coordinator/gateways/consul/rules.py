@@ -47,7 +47,7 @@ def _rules(resource: str, named: object) -> Iterator[Rule]:
         yield Rule(resource, "", named.lower())
         return
     for name, block in _pairs(named):
-        # Ignore intentions, which only concern the service mesh.
+        # Ignore the field `intentions`, which only concerns Consul's service mesh.
         settings = [(key.lower(), value) for key, value in _pairs(block) if key != "intentions"]
         if not settings or any(k != "policy" or not isinstance(v, str) for k, v in settings):
             raise ValueError(f"{resource} {name!r} must have a policy, and nothing else")

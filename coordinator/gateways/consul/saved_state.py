@@ -52,7 +52,7 @@ class Page(msgspec.Struct, array_like=True):
 
 
 class SavedInstance(msgspec.Struct, array_like=True):
-    """A service instance or a node's record, as the snapshot contains it."""
+    """A service instance in the snapshot, or the record that describes a Consul node (a machine)."""
 
     service: str
     id: str
@@ -60,12 +60,12 @@ class SavedInstance(msgspec.Struct, array_like=True):
     values: dict[bytes, bytes]
     """The value of each of the instance's keys; see `stored_keys`."""
     owned: bool
-    """Whether this is a node's record that the node's owner wrote.
+    """Whether this is the record of a Consul node, and was written by the user who owns that node.
 
     Root may restore such a record in the owner's place, without changing the record's effect.
     """
     plain: bool
-    """Whether this is a service that can be restored as another user without changing its effect on other services."""
+    """Whether this is a service instance whose effect is the same whichever user writes it during the restore."""
 
 
 class Saved(msgspec.Struct, array_like=True):
@@ -74,7 +74,7 @@ class Saved(msgspec.Struct, array_like=True):
     pages: list[bytes]
     """The keys to restore. Each item is an encoded and compressed `Page`."""
     nodes: dict[str, list[bytes]]
-    """For each node without an agent, a `SavedInstance` of its record and of each service."""
+    """For each Consul node that has no agent, the encoded `SavedInstance`s of the node itself and of its services."""
     external: list[str]
     """The names of the nodes that come from `catalog/register`; see `is_external`."""
 
@@ -85,7 +85,7 @@ class _Meta(msgspec.Struct, rename="pascal"):
 
 
 def is_external(record: Instance) -> bool:
-    """Returns whether `catalog/register` has written the record of a node, and the node has no agent."""
+    """Returns whether a Consul node (a machine) was registered through `catalog/register` and has no agent."""
     own = own_of(record)
     return own is not None and own.external and HOST_CHECK not in record.check_definitions
 

@@ -100,7 +100,7 @@ async def bind_host(call: Call, system: User, record: Record) -> tuple[tuple[str
 
 
 def _host_of(system: User, node: str) -> Instance | None:
-    """Returns the record of a node that has an agent."""
+    """Returns the catalog entry for the Consul node (the machine) `node`, or None unless that node has an agent."""
     record = system.catalog.instance(NODES, portable_id(node.lower()))
     return record if record is not None and has_agent(record) else None
 

@@ -42,7 +42,7 @@ LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
 """A `LockDelay` below this number is read as seconds instead of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
-"""The size per session from which `LongList` estimates its encoding work.
+"""The assumed size of one session, which decides how many sessions `LongList` encodes between pauses.
 
 The value is chosen to match the time that encoding takes, and is not the document's real size.
 """
@@ -50,7 +50,7 @@ AT_ONCE_MAX = 1_000
 """The maximum number of sessions that a listing filters without yielding to the event loop."""
 
 Found = tuple[int, KeyValue]
-"""The id of a session, and its record."""
+"""A session's id and its *record*, which is the key-value pair that stores the session's Consul-specific fields."""
 
 
 class ServiceCheck(Document):

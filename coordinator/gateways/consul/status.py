@@ -1,4 +1,4 @@
-"""The members of the cluster as Consul's servers: the endpoints `status/…`, `operator/…` and `agent/metrics`."""
+"""Serves `status/…`, `operator/…` and `agent/metrics`, which present the cluster's members as Consul servers."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ async def metrics(host: Host, call: Call) -> web.Response:
 
 
 async def usage(call: Call) -> web.Response:
-    """Counts the services, instances and nodes that the caller may see."""
+    """Counts the services, instances and Consul nodes (machines) that the caller may see."""
     call.node.require_user()
     index, catalog, slicer = await call.read(catalog=True), call.catalog, TimeSlicer(call.node.user)
     services, instances, nodes = 0, 0, {member.peer.name.lower() for member in call.node.members()}

@@ -26,7 +26,7 @@ POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src {}; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""The Content Security Policy: the page runs only its own scripts, and they can't turn text into markup."""
+"""The Content Security Policy. The page runs only its own scripts, and they can't insert strings as HTML."""
 
 HEADERS = {
     "X-Content-Type-Options": "nosniff",

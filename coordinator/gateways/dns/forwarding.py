@@ -81,7 +81,7 @@ class Forwarder:
 
 
 class _Exchange(asyncio.DatagramProtocol):
-    """One query and its answer, with its own UDP port."""
+    """Sends one query to a resolver from a new UDP socket, and receives the answer."""
 
     def __init__(self, packet: bytes, query: Query) -> None:
         self._packet = packet
@@ -89,7 +89,7 @@ class _Exchange(asyncio.DatagramProtocol):
         self.answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are not instances of asyncio's class.
+        # Use `cast` instead of `isinstance`, because uvloop's transports don't inherit from asyncio's classes.
         cast(asyncio.DatagramTransport, transport).sendto(self._packet)
 
     def datagram_received(self, data: bytes, addr: object) -> None:

@@ -37,7 +37,7 @@ _ANNOUNCED_SIZE_BYTES_MAX = 1_232
 _CONTENT_SIZE = struct.Struct(">8xH")
 _OPTIONS = struct.Struct(">BHHIH")
 STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
-"""The end of the OPT record of a stale answer: the length of the options, and the extended error 3 (RFC 8914)."""
+"""The bytes that end a stale answer's OPT record: the options' length, and Extended DNS Error 3 (RFC 8914)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Answer:
     records: Sequence[Record] = ()
     """The records. If they may not all fit into a message, they must be sorted with `subsets.ring_of`."""
     authority: bytes = b""
-    """The SOA record of the domain, without its name."""
+    """The encoded SOA record of the domain, without its leading name field."""
     domain_size: int = 0
     """The size of the domain's name in bytes."""
     own: bool = True
@@ -126,10 +126,10 @@ def write_answer(
 def _fitting(
     records: Sequence[Record], client: bytes, message: Message, *, with_addresses: bool
 ) -> Sequence[Record]:
-    """Returns as many records as fit into the message, regardless of the order in which they are then written.
+    """Selects as many records as fit into the message. The selection fits in whichever order it is written.
 
-    `with_addresses` reserves room for the address record of each target. Proxies such as HAProxy need these records,
-    because they use a truncated answer without asking again over TCP.
+    `with_addresses` reserves room for the A or AAAA record of each host that an SRV or NS record points to. Proxies
+    such as HAProxy need these records, because they use a truncated answer without asking again over TCP.
     """
     most = min(len(records), message.room // _RECORD_SIZE_BYTES_MIN)
     first = for_client(records, wire_of, client, most)
@@ -194,7 +194,10 @@ def mix(records: Sequence[Record]) -> Sequence[Record]:
 
 
 def _add_addresses(message: Message, taken: Sequence[tuple[int, Record]]) -> None:
-    """Adds the address record of each target to the additional section, once, until the message is full."""
+    """Fills the additional section with the A or AAAA records of the hosts that SRV and NS records point to.
+
+    Each host is added once. Records that don't fit are left out.
+    """
     known: set[bytes] = set()
     for position, record in taken:
         target = record.wire[record.target_at :]

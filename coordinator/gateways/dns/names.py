@@ -51,7 +51,7 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class ParsedName:
-    """A parsed name, with the fields that its kind needs."""
+    """A parsed DNS name. Which of the other fields are set depends on `kind`."""
 
     kind: Kind
     service: str = ""

@@ -47,7 +47,7 @@ class Query:
     id: int
     flags: int
     labels: tuple[bytes, ...]
-    """The name in lower case, without the root."""
+    """The labels of the queried name in lower case, without the empty root label."""
     question: bytes
     """Name, type and class, encoded as in the query. The answer repeats them."""
     type: int
@@ -97,7 +97,7 @@ def header_only(id: int, flags: int, code: int) -> bytes:
 
 
 def _read_name(packet: bytes, position: int) -> tuple[tuple[bytes, ...], int]:
-    """Returns the labels of an uncompressed name, and its end. Raises ValueError or IndexError."""
+    """Returns the labels of an uncompressed name, and the offset after it. Raises ValueError or IndexError."""
     start = position
     labels: list[bytes] = []
     while size := packet[position]:
@@ -111,7 +111,7 @@ def _read_name(packet: bytes, position: int) -> tuple[tuple[bytes, ...], int]:
 
 
 def skip_name(packet: bytes, position: int) -> int:
-    """Returns the end of the name that begins at `position`. Raises ValueError or IndexError."""
+    """Returns the offset after the name that begins at `position`. Raises ValueError or IndexError."""
     while size := packet[position]:
         if size >= 0xC0:
             return position + 2

@@ -15,7 +15,7 @@ NETWORKS_MAX = 10_000
 SMALL_SIZE_BYTES_MAX = 512
 """Answers up to this size are not limited."""
 TOKEN_SIZE_BYTES = 4_096
-"""An answer costs one token for each block of this size, so the rate limit also bounds the bytes per second."""
+"""Each block of this size in an answer takes one token from the token bucket, which also limits bytes per second."""
 
 _NETWORK_SIZES = {4: 3, 16: 7}
 """Maps the size of an address to the size of its network prefix, in bytes: /24 for IPv4, and /56 for IPv6."""

@@ -27,9 +27,9 @@ class Record:
 
     wire: bytes
     target_at: int = 0
-    """The position of the target's name in `wire`, or 0 if there is no `extra`."""
+    """The offset in `wire` of the host name that an SRV or NS record points to (its target), or 0 without `extra`."""
     extra: bytes = b""
-    """The address record of the target, without its name. The record is added to the answer if it fits."""
+    """The target's A or AAAA record, without its name field. It goes into the additional section if it fits."""
 
 
 def wire_of(record: Record) -> bytes:
@@ -38,7 +38,7 @@ def wire_of(record: Record) -> bytes:
 
 
 def read_record(body: bytes, addresses: Mapping[bytes, bytes]) -> Record:
-    """Decodes a record that lacks its name. `addresses` maps the encoded name of each target to its `extra`."""
+    """Decodes a record from the bytes after its name field. `addresses` maps encoded host names to `Record.extra`."""
     wire = QUESTION_NAME + body
     target_at = {SRV: _TARGET_AT_SRV, NS: _TARGET_AT_NS}.get(_HEAD.unpack_from(body)[0])
     if target_at and (extra := addresses.get(wire[target_at:])):
@@ -100,6 +100,6 @@ def write_any_reply(ttl: int) -> Record:
 def write_authority(
     server: bytes, mailbox: bytes, serial: int, ttl: int, negative_ttl: int
 ) -> bytes:
-    """Returns an SOA record without its name. `negative_ttl` says how long a negative answer may be cached."""
+    """Returns an SOA record without its name field. `negative_ttl` says how long a negative answer may be cached."""
     numbers = _SOA.pack(serial & 0xFFFFFFFF, 3600, 600, 86_400, negative_ttl)
     return _body(SOA, ttl, server + mailbox + numbers)

@@ -2,7 +2,7 @@
 
 The items lie on a ring, in the order of their hashes, and a client gets the items that follow its own hash. So a client
 gets the same items each time and from every node. Adding or removing an item changes at most one item of a client's
-subset, and all clients together use all items.
+subset, and the subsets of many clients spread over all items.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ ItemT = TypeVar("ItemT")
 
 
 def ring_of(items: Iterable[ItemT], name: Callable[[ItemT], bytes]) -> list[ItemT]:
-    """Returns items in the order of the ring."""
+    """Sorts items by the hash of their names, which is their position on the ring."""
     return sorted(items, key=lambda item: _place(name(item)))
 
 

@@ -74,7 +74,7 @@ class InstanceGroups:
         self.tags: dict[str, list[Instance]] = {}
         self.ports: dict[Port, list[Instance]] = {}
         self.parents: set[str] = set()
-        """The names that exist only as suffixes of longer names. For example, the tag `v1.2` adds the name `2`."""
+        """The DNS names that exist only as parents of other names. For example, the tag `v1.2` implies the name `2`."""
         for instance in instances:
             for tag in dict.fromkeys(map(str.lower, instance.tags)):
                 if len(tag) > NAME_LENGTH_MAX:
@@ -104,7 +104,7 @@ def _ports_of(instance: Instance) -> list[Port]:
 
 
 class Zone:
-    """Answers queries about the domain, and about the addresses of instances."""
+    """Answers DNS queries for names in the services' domain, and reverse lookups of the instances' IP addresses."""
 
     def __init__(
         self,
@@ -380,7 +380,7 @@ def _name_of(instance: Instance) -> bytes:
 
 
 def _choose(every: Sequence[Instance], type: int) -> Sequence[Instance]:
-    """Returns the usable instances that have records of a type."""
+    """Returns the usable instances for a query's record type, such as those with IPv6 addresses for AAAA."""
     found = choose(every)
     if type not in _ADDRESS_SIZES:
         return found

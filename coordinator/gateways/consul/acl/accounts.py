@@ -57,9 +57,9 @@ MANAGEMENT = ("global-management", "00000000-0000-0000-0000-000000000001")
 COUNT_MAX = 1_000
 """The maximum number of policies. The same limit applies to roles, to auth methods and to binding rules."""
 LINKS_MAX = 16
-"""The maximum number of policies and identities of one token or role."""
+"""The maximum total of policies, service identities and node identities that one token or role may have."""
 ATTEMPTS_MAX = 3
-"""How often a request tries to use an account that the cleanup in `sweeping.py` may be deleting concurrently."""
+"""The maximum number of attempts to use an account, in case the cleanup in `sweeping.py` deletes it concurrently."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
@@ -102,7 +102,7 @@ class Holder(Document):
     templated_policies: tuple[TemplatedPolicy, ...] = ()
 
     def identities(self, datacenter: str) -> set[Identity]:
-        """Returns the identities and templated policies of this token or role. Raises ConsulError."""
+        """Returns this token's or role's service and node identities and templated policies. Raises ConsulError."""
         services, templates = self.service_identities, self.templated_policies
         found = [
             *((Identity(SERVICE, each.service_name), each.datacenters) for each in services),
@@ -192,7 +192,8 @@ def combined_in(
 ) -> list[Sequence[Permission]]:
     """Returns the permissions of each role like `permissions_in`, but also covers the policy `global-management`.
 
-    That policy can conflict with others, because in Consul a token's other policies can restrict it.
+    `global-management` must be included in checks for conflicts between policies, because in Consul a token's other
+    policies can restrict it.
     """
     management = [of_management(consul_prefix)] if ROOT in roles else []
     return [*permissions_in(accounts, roles), *management]
@@ -222,7 +223,7 @@ async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
 
 
 async def delete_texts(node: UserNode, account: str) -> None:
-    """Deletes the key that stores an account's texts. Raises RequestError."""
+    """Deletes the key that stores an account's rules and description. Raises RequestError."""
     op = DeleteRange(Selector(TEXTS + account.encode()))
     outcome = await node.propose(Write(op), node.timing.deadline())
     if isinstance(outcome.result, Failure):
@@ -230,7 +231,7 @@ async def delete_texts(node: UserNode, account: str) -> None:
 
 
 async def _provide(node: UserNode, name: str) -> None:
-    """Ensures that the role of an identity exists and has all its permissions."""
+    """Ensures that the role for a Consul service or node identity exists and has all its permissions."""
     role, wanted = node.state.accounts.role(name), Identity.of(name).permissions()
     if role is None:
         await change_if_needed(node, AddRole(name))

@@ -1,7 +1,7 @@
 """Consul's anonymous token, which applies to callers who send no token. It is only stored while it has policies.
 
-No secret that a client can send matches the token's stored hash. The token therefore applies only where this gateway
-selects it: other APIs, and members of older releases, still refuse callers without a token.
+Clients can't send the token's real secret. The token therefore applies only when this gateway substitutes it for a
+missing token. Other APIs, and members of older releases, still refuse callers without a token.
 """
 
 from __future__ import annotations

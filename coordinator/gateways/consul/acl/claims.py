@@ -33,7 +33,7 @@ class Trust(msgspec.Struct):
 
 
 class Claims(msgspec.Struct):
-    """The extracted claims of a JWT, which binding rules can use in their selectors and bind names."""
+    """The claims extracted from a JWT. Consul's binding rules use them to decide which rights a login gets."""
 
     value: dict[str, str]
     list: dict[str, tuple[str, ...]]

@@ -33,7 +33,7 @@ from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
-"""Logins stop this far below the cluster's limits on tokens and roles, so that root can still create both."""
+"""Logins may not use up this many of the cluster's allowed tokens and roles, so that root can still create both."""
 
 
 class Login(Document):

@@ -1,6 +1,6 @@
 """The endpoints `acl/auth-method…` and `acl/binding-rule…`, which define who may log in, and with which rights.
 
-All of them need the role root, or the rule `acl`.
+All of them need the role root, or a token whose policy has Consul's `acl` rule.
 """
 
 from __future__ import annotations
@@ -143,12 +143,12 @@ def method_named(node: UserNode, name: str) -> Method | None:
 
 
 def rules_of(node: UserNode, method: str = "") -> list[str]:
-    """Returns the accounts of the binding rules of an auth method, or of all methods if `method` is empty."""
+    """Returns the names of the roles that represent an auth method's binding rules. An empty `method` means all."""
     return mapped.roles_beginning(node.state.accounts, f"{RULE}{method}:" if method else RULE)
 
 
 def rule_in(node: UserNode, account: str) -> BindingRule | None:
-    """Returns the binding rule that an account represents, or None if the rule is missing or was tampered with."""
+    """Returns the binding rule that the role `account` represents, or None if it is missing or was tampered with."""
     return None if (found := _document(node, account)) is None else convert(BindingRule, found)
 
 
@@ -241,7 +241,7 @@ async def delete_method(call: Call) -> web.Response:
 
 
 async def _rule_for_path(call: Call) -> str:
-    """Returns the account of the rule with the id in the path, or an empty string if there is no such rule."""
+    """Returns the name of the role that represents the binding rule whose id is in the URL, or an empty string."""
     await mapped.begin(call)
     id = call.name.lower()
     return next((each for each in rules_of(call.node) if each.rpartition(":")[2] == id), "")

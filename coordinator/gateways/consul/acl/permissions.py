@@ -28,7 +28,7 @@ from coordinator_common import service_rules as services
 
 RULES_MAX = 256
 AGENTS = b"/system/agents/"
-"""The prefix of the keys that stand for agents. It is followed by the portable name of the agent's host.
+"""The prefix of the keys that stand for agents. It is followed by the agent's host name, converted for use in keys.
 
 These keys are never stored. They only appear in permissions, where access to the key means access to the agent.
 """
@@ -71,7 +71,7 @@ class _Reach(NamedTuple):
     """The rule's main range. Another rule of the same kind is narrower if its extent lies within this range."""
     granted: list[tuple[Selector, Access]]
     concerned: list[_Range]
-    """The ranges that the rule would grant with the policy `write`."""
+    """The key ranges that the rule would cover if its access level were `write`."""
 
     def takes_from(self, other: _Reach) -> Access:
         """Returns the access that this rule takes away from the wider rule `other`."""
@@ -157,8 +157,8 @@ def _of_host(rule: Rule, access: Access) -> Iterator[tuple[Selector, Access]]:
     if resource.startswith("agent"):
         yield select(AGENTS + id.encode()), access
         return
-    # A user who may see an instance also sees its node, so reading a node needs no permission. The read permission is
-    # only stored so that `require_additive` can find the rule.
+    # A user who may see a service instance also sees its Consul node (its machine), so reading a node needs no
+    # permission. The read permission is only stored so that `require_additive` can find the rule.
     yield select((services.MACHINES + id).encode()), access
     if access is Access.READ or not (name or prefix):
         return
@@ -205,7 +205,7 @@ def _range(keys: Selector) -> _Range:
 def _remaining(reach: _Reach, others: Iterable[_Reach]) -> Iterator[tuple[Selector, Access]]:
     """Yields a rule's grants, minus the ranges of narrower rules that allow less.
 
-    The ranges that are cut out get their grants from separate calls for the narrower rules.
+    This function is also called for each narrower rule, and then yields the grants for the range that was cut out.
     """
     narrower = [(other, taken) for other in others if (taken := other.takes_from(reach))]
     if narrower or not reach.access:

@@ -1,4 +1,4 @@
-"""The endpoints `acl/policy…` and `acl/role…`. All need the role root, or the rule `acl`."""
+"""The endpoints `acl/policy…` and `acl/role…`. All need the role root, or a policy with Consul's `acl` rule."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from coordinator.work.workers import Workers
 RULES_SIZE_BYTES_MAX = 64 * 1024
 READING_S_MAX = 5.0
 DOCUMENT_SIZE_BYTES = 16 * 1024
-"""The size per policy or role from which `LongList` estimates its encoding work.
+"""The assumed size of one policy or role, which decides how many of them `LongList` encodes between pauses.
 
 The value is chosen to match the time that encoding takes, and is not the document's real size.
 """
@@ -44,7 +44,7 @@ The text is not valid HCL, so a client can't write it back.
 
 
 class Texts(msgspec.Struct):
-    """The texts of a policy or role, for which accounts have no field. No right depends on these texts."""
+    """The description and rule text of a policy or role. They are for display only; access checks don't use them."""
 
     description: str = ""
     rules: str = ""
@@ -138,7 +138,7 @@ def _as_before_agents(permissions: set[Permission]) -> set[Permission]:
 
 
 async def _require_additive_for_all(call: Call, name: str, new: Sequence[Permission]) -> None:
-    """Checks the new permissions of a policy against the other policies of each token and role that uses it."""
+    """Raises RequestError if a policy's new permissions conflict with another policy of the same token or role."""
     accounts, slicer = call.node.state.accounts, TimeSlicer(call.node.user)
     for roles in {user.roles for user in accounts.users() if name in user.roles}:
         await slicer.step()
@@ -205,7 +205,7 @@ def _role(call: Call, name: str) -> dict[str, object]:
 
 
 def _named(call: Call, known: Sequence[str]) -> str:
-    """Returns the account for the path, which is `ID` or `name/NAME`."""
+    """Returns the internal name of the policy or role that the URL selects with `ID` or `name/NAME`."""
     by_name = call.name.startswith("name/")
     link = Link(name=call.name.removeprefix("name/")) if by_name else Link(id=call.name)
     if (found := mapped.find(known, link)) is None:
@@ -214,7 +214,7 @@ def _named(call: Call, known: Sequence[str]) -> str:
 
 
 def _to_delete(call: Call, known: Sequence[str]) -> str | None:
-    """Returns the account with the id in the path.
+    """Returns the internal name of the policy or role whose id is in the URL, or None if there is none.
 
     Raises ConsulError if the path has a name instead, because the request would otherwise succeed but delete nothing.
     """
@@ -225,7 +225,7 @@ def _to_delete(call: Call, known: Sequence[str]) -> str | None:
 
 
 def _account_for(call: Call, known: Sequence[str], kind: str, wanted: NewPolicy | NewRole) -> str:
-    """Returns the account that a request creates or updates. Raises ConsulError."""
+    """Returns the internal name of the policy or role that a request creates or updates. Raises ConsulError."""
     if not NAME.fullmatch(wanted.name):
         raise ConsulError(400, "Invalid Name: it has 1 to 128 letters, digits, `-` and `_`")
     if len(wanted.description.encode()) > DESCRIPTION_SIZE_BYTES_MAX:

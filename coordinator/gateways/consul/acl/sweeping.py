@@ -2,10 +2,11 @@
 
 This is only housekeeping: no access check relies on it.
 
-This cleanup, the *sweep*, can race with a request that starts to use an account, because accounts have no conditional
-delete. Two rules make the race harmless. First, the leader applies all committed log entries before it decides to
-delete an account. Second, a request that starts to use an account waits until all deletions proposed so far are applied
-(`accounts.wait_for_sweep`). If the account is gone by then, the request creates it again before replying.
+This cleanup, the *sweep*, can race with a request that starts to use an account (a user or role), because deleting an
+account can't be made conditional on its being unused. Two rules make the race harmless. First, the leader applies all
+committed log entries before it decides to delete an account. Second, a request that starts to use an account waits
+until all deletions proposed so far are applied (`accounts.wait_for_sweep`). If the account is gone by then, the request
+creates it again before replying.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ class Variables(Document):
 
 
 class Identity(NamedTuple):
-    """A template with the value of its variable."""
+    """A policy template applied to a name, such as the template for services applied to the service `web`."""
 
     kind: str
     """SERVICE, NODE, or the name of a template."""

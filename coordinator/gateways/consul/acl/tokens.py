@@ -42,12 +42,12 @@ from coordinator.state.model import ApiToken
 from coordinator.work.steps import TimeSlicer
 
 DOCUMENT_SIZE_BYTES = 2048
-"""The size per token from which `LongList` estimates its encoding work.
+"""The assumed size of one token, which decides how many tokens `LongList` encodes between pauses.
 
 The value is chosen to match the time that encoding takes, and is not the document's real size.
 """
 FROM_LOGIN = "token created via login ({})"
-"""The prefix of the description of a token that a login has created.
+"""When a login creates a token, the token's description starts with this text. `{}` is the auth method.
 
 This prefix is the only record of the token's auth method.
 """
@@ -111,7 +111,8 @@ async def _wanted(call: Call) -> NewToken:
 def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]]:
     """Returns a token's user and that user's roles like `user_for`, but also accepts an existing user.
 
-    If the request links exactly one policy or role, and none has that name, the name is looked up as a user.
+    If the request names exactly one policy or role, and that policy or role does not exist, the name is looked up as a
+    user name.
     """
     accounts, identities = (
         call.node.state.accounts,
@@ -120,7 +121,7 @@ def _user_or_named(call: Call, wanted: NewToken, id: str) -> tuple[str, set[str]
     links = (*wanted.policies, *wanted.roles)
     names = {link.name or link.id for link in links}
     known = mapped.roles_in(accounts) if wanted.roles else mapped.policies_in(accounts)
-    # A link with the id of a deleted policy must not resolve to a user who has that policy's name.
+    # A request may give both the id and the name of a deleted policy. Don't mistake that name for a user name.
     by_name = all(link.id in ("", MANAGEMENT[1], *names) for link in links)
     if len(names) == 1 and by_name and not identities and mapped.find(known, links[-1]) is None:
         name = names.pop()

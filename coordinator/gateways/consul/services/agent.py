@@ -53,7 +53,7 @@ class Agent:
         )
 
     def _registered(self, call: Call, id: str = "") -> Listing:
-        """Returns the instances registered through Consul's API on the caller's node, filtered by `id` if given.
+        """Returns the instances registered through Consul's API on the caller's host, filtered by `id` if given.
 
         The right to register a service is enough to see it here.
         """

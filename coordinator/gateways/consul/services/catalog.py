@@ -62,8 +62,8 @@ class Catalog:
             listing = directory.everything(external=True)
             if not call.catalog.shows(EVERY):
                 return listing
-            # Use the revision of the last changed definition as the index. Every Spring program blocks on this
-            # endpoint, and should not be woken by check results.
+            # As the index, use the revision at which any registration or service setting last changed. Every Spring
+            # program blocks on this endpoint, and should not be woken by check results.
             return listing._replace(revision=call.catalog.defined_at)
 
         def render(listing: Listing) -> object:

@@ -1,4 +1,7 @@
-"""The endpoints `coordinate/…`. Whoever may see a node sees its network coordinate; the node's owner may set it."""
+"""The endpoints `coordinate/…`, for the network coordinates from which Consul estimates latency between hosts.
+
+Any user who may see a host may read its coordinate. The user who owns the host may set it.
+"""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ SWEEP_PERIOD_S = 600.0
 
 
 class Coordinate(Document, rename="pascal"):
-    """A point in a space in which distances are round-trip times, in seconds."""
+    """A network coordinate. The distance between two coordinates estimates their round-trip time in seconds."""
 
     vec: list[float] = field(default_factory=list)
     error: float = 0.0
@@ -51,7 +51,7 @@ class Coordinate(Document, rename="pascal"):
 
 
 class Placed(Document, rename="pascal"):
-    """A node with its coordinate, as clients see it and as it is stored."""
+    """The name and coordinate of a Consul node (a machine). Replies and storage use this same format."""
 
     node: str = ""
     segment: str = ""

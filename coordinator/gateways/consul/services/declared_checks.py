@@ -36,7 +36,7 @@ DEFAULT_HEADERS = {"User-Agent": "Consul Health Check", "Accept": "text/plain, t
 
 
 class Declared(NamedTuple):
-    """A check as it is stored."""
+    """A health check, converted for storage: its Consul-specific fields, its catalog fields and its initial result."""
 
     own: OwnCheck
     fields: dict[str, Any]
@@ -44,7 +44,7 @@ class Declared(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """The node that a check belongs to."""
+    """The Consul node (the machine) for which a check is registered."""
 
     node: str
     address: str
@@ -71,7 +71,7 @@ def deregister_ms(check: Check) -> int:
 
 
 def written(check: CatalogCheck, agents_type: str = "") -> Declared:
-    """Converts a check that the cluster does not run, so it keeps the status that was sent. Raises ConsulError."""
+    """Converts a check whose status is set by the client, and which the cluster does not run. Raises ConsulError."""
     id = check.check_id or check.name
     own = OwnCheck(id, check.name, check.notes, "", check.definition, agents_type)
     return Declared(own, {"kind": TTL, "ttl_ms": DAY_MS}, reported(check.status, check.output))

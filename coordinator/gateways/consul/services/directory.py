@@ -24,14 +24,17 @@ from coordinator.state.commands import Selector
 
 
 class Listing(NamedTuple):
-    """The instances at one revision. A listing does not change, so it can be read in several steps."""
+    """A snapshot of the service instances that a query selects. It stays valid while other tasks change the catalog."""
 
     instances: Sequence[Instance]
     records: Mapping[tuple[str, str], Instance]
-    """Maps `(node name, service)` to the node's record, which stores the node's address, metadata and checks.
+    """Maps `(node name, service)` to the node's *record*.
 
-    A record need not apply to every service on its node. If it applies to all listed services, it is also stored under
-    `(node name, EVERY)`.
+    A node here is a Consul node (a machine), and its record is a special catalog instance that stores its address,
+    metadata and checks.
+
+    Which of the node's services a record applies to depends on the rights of the user who wrote it. If the record
+    applies to all listed services, it is also stored under `(node name, EVERY)`.
     """
     revision: int
     """The revision that the reply reports as its Consul index."""
@@ -58,12 +61,18 @@ class Listing(NamedTuple):
         return self._replace(instances=instances, steps=steps(), distance=distance)
 
     def record(self, instance: Instance) -> Instance | None:
-        """Returns the record of an instance's node. Records don't apply to other APIs' instances, which get None."""
+        """Returns the catalog entry that describes the machine on which `instance` runs.
+
+        Returns None if there is no such entry, or if the instance was not registered through Consul's API.
+        """
         pair = instance.node, instance.service
         return self.records.get(pair) if instance.interface == INTERFACE else None
 
     def nodes(self) -> Iterator[tuple[Instance, Instance | None] | None]:
-        """Yields an instance of each node, with the node's record. Also yields None where the caller may pause."""
+        """Yields `(a representative instance, the machine's record)` for each machine.
+
+        In between, yields None to give the caller a chance to let other tasks run.
+        """
         nodes: dict[str, list[Instance]] = {}
         yield from _group(self.instances, nodes)
         for name in sorted(sorted(nodes), key=self.distance):
@@ -74,7 +83,7 @@ class Listing(NamedTuple):
             yield best[0], self.records.get((name, EVERY))
 
     def services(self) -> Iterator[Instance]:
-        """Yields the instances that are not records of nodes."""
+        """Yields the real service instances, and skips the special instances that describe machines."""
         return (instance for instance in self.instances if instance.service != NODES)
 
     def checks(self) -> Iterator[replies.Check | None]:
@@ -133,13 +142,13 @@ class Directory:
         if wanted := set(map(str.lower, tags)):
             instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
         records = records_of(self._system, instances)
-        # The revision of the nodes counts only while some of these instances have node records. Deleting the last
-        # record still can't lower the index, because the same write also changes the node's instances.
+        # Changes of node records raise the index only while a listed instance has such a record. The index does not
+        # fall when the last of those records is deleted, because the same write also changes the node's instances.
         index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
 
     def node(self, name: str, caller: str = "") -> Listing:
-        """Returns the instances on a node, and its record.
+        """Returns the service instances on the Consul node `name`, and the record that describes that node.
 
         `caller` is the caller's address if `name` is the caller's own node. That node is listed even without instances,
         because `agent/self` reports it.
@@ -212,7 +221,7 @@ def _group(instances: Sequence[Instance], nodes: dict[str, list[Instance]]) -> I
 def records_of(
     system: UserCatalog, instances: Sequence[Instance]
 ) -> dict[tuple[str, str], Instance]:
-    """Returns `Listing.records` for instances."""
+    """Looks up the records of the machines on which `instances` run, in the format of `Listing.records`."""
     records: dict[tuple[str, str], Instance] = {}
     for _ in _find_records(system.record, instances, records) if system.revision_of(NODES) else ():
         pass
@@ -224,7 +233,7 @@ def _find_records(
     instances: Sequence[Instance],
     records: dict[tuple[str, str], Instance],
 ) -> Iterator[None]:
-    """Fills `Listing.records` for instances, in steps."""
+    """Adds the records of the instances' machines to `records`. Yields regularly, so that the caller can pause."""
     nodes: dict[str, list[Instance]] = {}
     yield from _group(instances, nodes)
     for node, found in nodes.items():

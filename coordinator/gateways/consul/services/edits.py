@@ -112,9 +112,9 @@ class Draft:
     def declare(self, check: Declared) -> None:
         """Adds or replaces a check.
 
-        As in Consul, a replaced check keeps its status, with two exceptions. A check without a type, which nobody runs,
-        takes the status from the request. A check that gets a new type other than TTL loses its stored result.
-        If the TTL changes, the result is written again, so that it lasts for the new TTL.
+        As in Consul, a replaced check keeps its status, with two exceptions. A check that the cluster does not run (its
+        type is empty) takes the status from the request. A check that gets a new type other than TTL loses its stored
+        result. If the TTL changes, the result is written again, so that it lasts for the new TTL.
         """
         name = check_name(check.own.id)
         old, initial = self.own.checks.get(name), check.initial
@@ -195,8 +195,8 @@ class NodeEdit:
     def is_guest(self, service: str) -> bool:
         """Returns whether the user only registers a service on a node that belongs to somebody else.
 
-        Two conditions must hold. The user has no permission to change the node's record. And the request names the node
-        address that `service` would get anyway.
+        Two conditions must hold. The user has no permission to change the node's record. Also, the node address in the
+        request equals the address that already applies to `service`.
         """
         put = Put(definition_key(*self._pair), b"")
         user = self._user
@@ -206,7 +206,7 @@ class NodeEdit:
         return missing is not None and self._node_for(portable(service))[1] == self._address
 
     def _trusts(self, instance: Instance) -> bool:
-        """Returns whether the user may safely rewrite an instance's stored definition in its own name.
+        """Returns whether it is safe for this user to rewrite an instance's definition, and so become its author.
 
         A definition can affect the services that its author has rights to, and rewriting it makes this user the author.
         Content from a less privileged author could then affect more services than before. So the current author's
@@ -287,7 +287,7 @@ class NodeEdit:
         )
 
     def owner(self, check_id: str, *, taking: bool = False) -> Draft | None:
-        """Returns the draft of the service or node record that has a check; None if none has it. Raises ConsulError."""
+        """Returns the draft of the service or node record that `check_id` belongs to, or None. Raises ConsulError."""
         name = check_name(check_id)
         candidates = [i for i in self._present if name in i.check_definitions]
         found = self._find(candidates, lambda draft: name in draft.own.checks, taking=taking)
@@ -366,7 +366,8 @@ class NodeEdit:
                 return old
         draft = self._drafts[pair] = Draft(fields, own)
         if old is not None and old.before is not None:
-            # The id moves to another service.
+            # The id was registered under another service name. Remove that instance, and carry over its checks and
+            # state.
             old.removed, draft.checks, draft.state = True, old.checks, old.state
             for check, state in old.before.checks.items():
                 draft.start(check, old.checks[check].get("kind"), state)
@@ -465,7 +466,7 @@ class Editor:
                 )
 
     def _writer_of(self, instance: Instance) -> UserNode:
-        """Returns the user as whom the cluster writes its own changes to a service.
+        """Returns the user to act as when the gateway has to update a service on its own initiative.
 
         That is the service's author, or the system user if the author has lost the permission to change it.
         """

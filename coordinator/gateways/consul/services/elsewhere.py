@@ -26,7 +26,7 @@ def id_of(instance: Instance) -> str:
 async def refuse_if_anywhere(
     call: Call, system: User, what: str, meant: Callable[[Instance], bool]
 ) -> None:
-    """Calls `refuse_any` with all instances in the catalog for which `meant` returns True."""
+    """Raises ConsulError if the catalog has an instance that the caller may see and for which `meant` returns True."""
     slicer = TimeSlicer(call.node.user)
     for service in system.catalog.services():
         refuse_any(call, what, filter(meant, system.catalog.service(service)))

@@ -25,7 +25,7 @@ PATTERN_SIZE_MAX = 256
 PATTERN_SIZE_BYTES_MAX = 32 * 1024
 """The memory limit of a compiled regular expression."""
 STEPS_PER_ITEM = 1_000
-"""The number of `Budget` steps that a filter may spend per item on average."""
+"""The average work that a filter may do per item, in the evaluation steps that `Budget` counts."""
 STEPS_MAX = 10_000
 """The maximum number of `Budget` steps that a filter may spend on a single item."""
 

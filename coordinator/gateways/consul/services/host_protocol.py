@@ -28,7 +28,7 @@ HEALTH = "coordinator/health"
 The health consists of the maintenance state and the checks that the agent runs. No check is removed.
 """
 HEARTBEAT = "coordinator/heartbeat"
-"""PUT keeps `serfHealth` passing, and returns a `Pulse`.
+"""PUT is the agent's heartbeat. It keeps the host's liveness check `serfHealth` passing, and returns a `Pulse`.
 
 To get `Pulse.former`, the agent sends the host's address in the parameter `former`.
 """
@@ -39,8 +39,8 @@ CLUSTER = "coordinator/cluster"
 DNS = "coordinator/dns"
 """PUT answers a DNS query from the services that the user `dns` may discover. The path has no host name.
 
-The parameter `tcp` says that the query arrived over TCP. `own` adds the services that the caller may discover.
-`consistent` and `max_stale` work as for other reads.
+The parameter `tcp` says that the query arrived over TCP. With the parameter `own`, the answer also covers the services
+that the caller may discover. `consistent` and `max_stale` work as for other reads.
 
 With `hosts`, the node does not resolve the host names that an answer needs, but lists them in the header HOSTS. The
 agent resolves them, and repeats the query with one parameter `address` for each address that it has found.

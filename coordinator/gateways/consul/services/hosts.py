@@ -69,7 +69,7 @@ class Hosts:
         )
 
     def _record(self, call: Call) -> Instance | None:
-        """Returns the host's record if it belongs to the calling agent, and otherwise None.
+        """Returns the catalog entry that describes the host, or None unless the calling agent registered it.
 
         Raises ConsulError if another agent has the host's name and is still alive.
         """
@@ -229,7 +229,10 @@ class Hosts:
         return reply(pulse)
 
     async def _former(self, call: Call, address: str) -> dict[str, bool]:
-        """Returns `Pulse.former`. A clone of a machine has the same agent id, but runs at another address."""
+        """Finds the other host names that have the calling agent's id; see `Pulse.former`.
+
+        A clone of a machine has the same agent id, but runs at another address.
+        """
         id, found, slicer = call.text("agent"), {}, TimeSlicer(call.node.user)
         for record in self._catalog.service(NODES):
             own = own_of(record) if has_agent(record) and record.node != call.name.lower() else None

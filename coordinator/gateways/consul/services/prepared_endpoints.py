@@ -1,4 +1,7 @@
-"""The endpoints `query…`. Prepared queries are keys, so listing or changing them needs rights to their prefix."""
+"""The endpoints `query…`, for Consul's prepared queries (saved service lookups).
+
+The queries are stored as keys, so a user needs rights to those keys in order to list or change queries.
+"""
 
 from __future__ import annotations
 
@@ -141,7 +144,8 @@ class PreparedEndpoints:
                     indexes = {"CreateIndex": kv.create_revision, "ModifyIndex": kv.mod_revision}
                     yield msgspec.json.encode(msgspec.to_builtins(query) | indexes)
 
-        # Watch the sessions too: the end of a session ends its queries, but leaves their keys.
+        # Watch the sessions too. A query that is tied to a session disappears when the session ends, although the
+        # query's key does not change.
         keys, state = (_ALL, _SESSIONS), self._system.node.state
         deleted = [last_deletion(state, selector) for selector in keys]
         index = max(state.compacted_revision, *deleted, *(kv.mod_revision for kv in kvs))

@@ -172,8 +172,8 @@ class PreparedQueries:
         self._keys: dict[bytes, list[bytes]] = {}
         """An index for finding queries by id.
 
-        The JSON of a stored query begins with its id. This dict maps those first bytes to the keys whose values start
-        with them.
+        The JSON of a stored query begins with `{"ID":"<id>"`. This dict maps that text to the keys that store a query
+        with that id.
         """
         self._watcher: Watcher | None = None
 
@@ -184,7 +184,7 @@ class PreparedQueries:
         return found.kvs
 
     def read(self, kv: KeyValue | None) -> Definition | None:
-        """Returns the query in a key, or None if there is none, or its session has ended."""
+        """Decodes the query stored in `kv`. Returns None if it is missing or invalid, or if its session has ended."""
         if kv is None or len(kv.value) > SIZE_BYTES_MAX:
             return None
         try:

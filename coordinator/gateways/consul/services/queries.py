@@ -80,7 +80,7 @@ def using(call: Call, service: str) -> AbstractContextManager[None]:
 
 
 def near_of(call: Call, default: str = "") -> str:
-    """Returns the node that the parameter `near` names, or an empty string if no sorting is requested.
+    """Returns the Consul node (the machine) that `?near` names, or an empty string if no sorting is requested.
 
     The reply's items are sorted by their distance from that node.
     """
@@ -89,7 +89,7 @@ def near_of(call: Call, default: str = "") -> str:
 
 
 def caller_at(call: Call) -> str:
-    """Returns the caller's address if the path names the caller's own node, and otherwise an empty string."""
+    """Returns the caller's address if the URL names the caller's own host, and otherwise an empty string."""
     with suppress(ConsulError):
         if call.caller.known and call.name.lower() == node_name(call.address):
             return call.address

@@ -11,10 +11,10 @@ from coordinator.catalog.instances import NODES, Instance, node_name, pack_addre
 INTERFACE = "consul"
 
 SERVERS = "consul"
-"""The service whose instances are the members of the cluster."""
+"""The name of the built-in service under which Consul's clients see the members of the cluster."""
 
 NODE_CHECK = "consul.node"
-"""The name of the check through which an instance inherits its node's health and maintenance mode.
+"""The name of the check through which an instance inherits its host's health and maintenance mode.
 
 The check is stored with the instance, so that clients of other APIs see the effect too.
 """
@@ -57,10 +57,10 @@ class OwnCheck(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Own(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """The fields of a service or a node that the catalog has no place for."""
+    """The Consul-specific fields of a service or a Consul node (a machine), which the catalog's own format lacks."""
 
     id: str = ""
-    """The Consul id of the service. In a node's record, this is the id of the node."""
+    """The Consul id of the service. If this object describes a node, this is the node's id."""
     node: str
     """The name of the node, with its original capitalization."""
     node_address: str
@@ -123,11 +123,11 @@ def full_id(id: str, node: str) -> str:
 
 
 def check_name(id: str) -> str:
-    """Returns the name of a check in the definition of its instance."""
+    """Converts a Consul check id to the name under which the catalog stores the check."""
     return portable_id(id)
 
 
 def weights_of(instance: Instance, own: Own | None) -> tuple[int, int]:
-    """Returns the weights of an instance while it is passing, and while it has a warning."""
+    """Returns an instance's two load-balancing weights: for the status `passing`, and for the status `warning`."""
     passing = 1 if instance.weight is None else instance.weight
     return passing, passing if own is None else own.warning_weight

@@ -1,4 +1,4 @@
-"""The endpoints `agent/…` that register and change the services and checks of the caller's node."""
+"""The endpoints `agent/…` that register and change the services and checks of the caller's machine."""
 
 from __future__ import annotations
 

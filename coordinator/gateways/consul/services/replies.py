@@ -39,7 +39,7 @@ _NODE_IDS = uuid.UUID("3f6a2c0e-5b1d-4c57-9a43-7d0c1e8b6f21")
 
 
 class Reply(msgspec.Struct, rename="pascal", kw_only=True, gc=False):
-    """The base class of the objects in replies. A filter's selectors refer to the fields of its subclasses."""
+    """The base class of the objects in replies. A `?filter` expression can refer to the fields of its subclasses."""
 
 
 class Node(Reply, kw_only=True):
@@ -138,7 +138,7 @@ def is_reserved(check_id: str) -> bool:
 
 @lru_cache(maxsize=10_000)
 def node_id(name: str) -> str:
-    """Returns the id of a node, which is the same on all members."""
+    """Derives the UUID of a Consul node (a machine) from its name, so that all cluster members report the same id."""
     return str(uuid.uuid5(_NODE_IDS, name))
 
 
@@ -148,7 +148,7 @@ def name_of(instance: Instance, own: Own | None) -> str:
 
 
 def node_of(instance: Instance, own: Own | None, record: Instance | None, datacenter: str) -> Node:
-    """Returns the node of an instance. `record` is the node's record, if it has one."""
+    """Builds Consul's `Node` object for an instance's machine. `record` is the machine's catalog entry, if any."""
     name, address = (own.node, own.node_address) if own else (instance.node, instance.address)
     id, tagged = node_id(instance.node), {"lan": address, "wan": address}
     if record is not None and (stored := own_of(record)) is not None:
@@ -193,7 +193,7 @@ def _further_ports(instance: Instance) -> dict[str, TaggedAddress]:
 
 
 def _named_ports(instance: Instance) -> tuple[NamedPort, ...]:
-    """Returns the ports of an instance from another interface. Consul's clients expect the main port among them."""
+    """Returns the named ports of an instance that another API registered, including its main port as Consul expects."""
     if not instance.ports or not instance.port:
         return ()
     ports = dict(sorted(instance.ports.items()))
@@ -304,7 +304,7 @@ def as_last_resort(entry: ServiceEntry) -> ServiceEntry:
 
 
 def service_node_of(instance: Instance, record: Instance | None, datacenter: str) -> ServiceNode:
-    """Returns an instance and its node in one object."""
+    """Builds an item of `catalog/service`, which combines the fields of an instance and of its machine."""
     own = own_of(instance)
     node, service = (
         node_of(instance, own, record, datacenter),

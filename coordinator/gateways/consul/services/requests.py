@@ -18,7 +18,7 @@ _NONE = Duration(0)
 
 
 class Check(Document):
-    """A check that a caller declares for a service or for its node."""
+    """A check that a caller declares for a service or for the caller's machine."""
 
     id: str = ""
     check_id: str = ""
@@ -72,7 +72,7 @@ class Check(Document):
 
 
 class ServiceCheck(Check, forbid_unknown_fields=True):
-    """A check in the registration of a service, where Consul refuses unknown fields."""
+    """A check that is nested in a service registration. As in Consul, unknown fields are refused here."""
 
 
 class Weights(Document):
