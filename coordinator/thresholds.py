@@ -16,8 +16,8 @@ from coordinator_common.diagnosis.troubles import SYNC_S_MAX
 LAG_S = 0.025
 """The event loop lags if it runs later than this.
 
-Keep-alives may then be late too, so the lag does not count against the TTLs of sessions. The same threshold applies to
-the time that requests wait in a queue.
+A lagging loop may read keep-alives late, so sessions get the time of the lag added before they expire. The same
+threshold applies to the time that requests wait in a queue.
 """
 STALL_S = 0.1
 """The event loop has stalled if it runs later than this. The member then logs which code blocked the loop."""
@@ -30,7 +30,7 @@ to be read within `PAUSE_S` after the pause has ended.
 OUTAGE_S = 5.0
 """An outage is a pause of the leader, or a period without a leader, that lasts at least this long.
 
-After an outage all TTLs start again, because clients need their whole TTL to come back.
+After an outage all TTLs start again, to give each client a full TTL in which to reconnect.
 """
 
 STARVED_WINDOW_S = 3.0
@@ -46,11 +46,11 @@ moving that work to another machine would not help.
 # --- the latency of the disk: `metrics.measures.DiskLatency` ------------------------------------------
 
 DISK_FAST_S = 0.001
-"""A sync is fast if it takes at most this long. While a disk's syncs are fast, the event loop may block on them."""
+"""A sync is fast if it takes at most this long. While a disk's syncs are fast, the event loop may wait for them."""
 DISK_SLOW_S = SYNC_S_MAX
 """A sync is slow if it takes longer than this (50 ms).
 
-The event loop never blocks on a sync for longer. The number is defined in the client's distribution, because
+The event loop never blocks on a sync for longer. The number is defined in the client's Python package, because
 `coordctl doctor` needs it too.
 """
 DISK_SLOW_SYNCS = 3
@@ -85,11 +85,11 @@ connections were interrupted.
 STALE_WAIT_S = 7.0
 """The stale wait: how long a stale member keeps requests waiting for its recovery before it fails them.
 
-A member that is known to be behind (see `BEHIND_ELECTIONS`) fails requests at once. The wait only applies to clients
-that an error would harm. Consul has a similar wait, `rpc_hold_timeout`.
+A member that is known to be behind (see `BEHIND_ELECTIONS`) fails requests at once. Requests are only kept waiting for
+clients that would cope badly with an immediate error. Consul has a similar wait, `rpc_hold_timeout`.
 """
 PROMISE_SHARE = 2 / 3
-"""A stale member holds a request for at most this share of the client's TTL or lock delay.
+"""A stale member keeps a request waiting for at most this fraction of the client's TTL or lock delay.
 
 The holder of a lock then has the rest of that time to move to another member, or to stop its work.
 """

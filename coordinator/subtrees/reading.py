@@ -84,7 +84,8 @@ class Reader:
                 ends.append(kv.key)
                 break
         # Keys, sequence counters and bytes each have a limit. End the page at the lowest key at which a limit was
-        # reached. No folder before that key is missed, because each non-empty one contains a key that was read.
+        # reached. The page misses no folder that sorts before that key: folders are found through their keys, and all
+        # earlier keys were read.
         last = min(ends, default=None)
         sequences = dict(counters)
         for folder in {*sequences, *znodes}:
@@ -138,8 +139,8 @@ class Reader:
         znode = znode_of(kv)
         container = znode.ttl_ms == CONTAINER
         # A container znode with a non-zero sequence counter is removed as soon as it has no children. A copy could thus
-        # vanish before its children are written. So report the counter only in the container's folder item, which is
-        # written together with the children.
+        # vanish before its children are written. So report the counter only in the item for the container's key prefix
+        # (its folder item), which is written together with the children.
         waits = container and self._store.has_children(kv.key, self._revision)
         return ZnodeDetails(
             acl=self._shown(znode.acl),

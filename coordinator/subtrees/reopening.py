@@ -1,7 +1,7 @@
 """Reopens ended sessions, so that keys with a TTL can be restored. A key's TTL is implemented by a session.
 
 A reopened session gets its old id. So keys that were in one session stay together, and a repeated request opens no
-second session. If the key is not written after all, the leader ends the session again.
+second session. If no key is then written to the reopened session, the leader ends it again.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ CONCURRENT_OPENS_MAX = 50
 
 
 async def run(store: Store, user: UserNode, txn: Txn) -> int | None:
-    """Like `many_keys.run`, but first reopens the ended TTL sessions that the transaction's puts refer to."""
+    """Like `many_keys.run`, but first reopens any ended session that a put in `txn` needs for its key's TTL."""
     ids = list({put.session for put in puts_in(txn) if put.session})
     for _ in range(many_keys.ATTEMPTS_MAX):
         for start in range(0, len(ids), CONCURRENT_OPENS_MAX):

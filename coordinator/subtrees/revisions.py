@@ -30,7 +30,10 @@ def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
 async def list_changes(
     store: Store, user: UserNode, request: pb.ListChangesRequest
 ) -> pb.ListChangesResponse:
-    """Returns a page of changed keys, without a header. Yields to other tasks meanwhile. Raises RequestError."""
+    """Returns a page of the keys that a revision changed. The response's `header` field is left unset.
+
+    Other tasks may run while the page is built. Raises RequestError.
+    """
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
     may_use_session = cache(partial(store.may_join, user))
     size, end, slicer = 0, request.start, TimeSlicer(user.user)
@@ -59,7 +62,7 @@ async def list_changes(
             and may_use_session(session),
         )
     page.next = end if end < len(events) else 0
-    # Check that the revision is still in history. A compaction during a pause may have dropped the records of the keys'
-    # last changes.
+    # Check that the revision is still in history. While other tasks ran, a compaction may have dropped the records of
+    # the keys' last changes.
     _events_of(store, request.revision)
     return page

@@ -22,13 +22,13 @@ from coordinator_common.subtrees.items import NO_ZNODE, UNKNOWN_AUTHOR, Details,
 from coordinator_common.subtrees.kinds import Kind, acts_for_author, kind_of, named_owner
 
 CONTENDERS_SEARCHED = 16
-"""How many keys below a parent are looked at to see whether it is a lock."""
+"""How many children of a key are examined to decide whether that key is the name of a lock in use."""
 
 
 class Store:
     """A view of the state that all users share through `Host.shared`.
 
-    It checks no rights, because a copy also depends on parent keys that the user may not read.
+    It checks no rights, because copying a key also needs facts about its parent keys, which the user may not read.
     """
 
     def __init__(self, host: Host) -> None:
@@ -54,7 +54,7 @@ class Store:
         return path if key.startswith(prefix) and is_path(path := key[len(prefix) :]) else None
 
     def znode_of_folder(self, folder: bytes) -> bytes:
-        """Returns the key of the znode whose children are in a folder."""
+        """Returns the key of the znode whose children have the key prefix `folder`."""
         return folder if folder[:-1] == self.znode_prefix else folder[:-1]
 
     def has_children(self, key: bytes, revision: int) -> bool:
@@ -83,14 +83,14 @@ class Store:
         return any(not record_in(each).deletes for each in records)
 
     def session_of(self, kv: KeyValue, revision: int) -> int:
-        """Returns the session that is needed to restore a key from that revision, or 0 if none is needed."""
+        """Returns the id of the session that must be open to restore `kv` as it was at `revision`, or 0 if none."""
         return 0 if self.outlives_session(kv, revision) else kv.session or session_of(kv.key)
 
     def reopenable(self, id: int) -> Session | None:
         """Returns an ended session that can be opened again, or None.
 
-        A session can be reopened if it served as the TTL of keys, and ended because it had no keys left. This is
-        possible for one TTL after its end.
+        A session can be reopened if its purpose was to give keys a TTL, and ended because it had no keys left. It stays
+        reopenable until its TTL has passed, counted from when it ended.
         """
         if (ended := self.state.ended_ttl(id)) is None:
             return None
@@ -122,7 +122,7 @@ class Store:
         return self.path_of(key) is not None and self._is_contended(key)
 
     def is_queue(self, parent: bytes) -> bool:
-        """Returns whether the keys below `parent` are the queue of a native or etcd lock that is in use.
+        """Returns whether the keys below `parent` are the holder and waiters of a Coordinator or etcd lock.
 
         A new key there would count as a contender, and would block the contenders behind it.
         """
@@ -141,11 +141,11 @@ class Store:
         )
 
     def acts_for_author(self, key: bytes, value: bytes) -> bool:
-        """Applies `kinds.acts_for_author` with this node's settings."""
+        """Returns whether the cluster acts on this key with its author's rights; see `kinds.acts_for_author`."""
         return acts_for_author(key, value, self._curator)
 
     def owner_of(self, kv: KeyValue) -> str:
-        """Returns the user with whose rights a version of a key acts, as in `Details.author`."""
+        """Returns the user whose rights the cluster uses when it acts on `kv`, in the format of `Details.author`."""
         if kv.stamp and kv.stamp.author == SYSTEM and (named := named_owner(kv.key, kv.value)):
             return named if self.state.accounts.owns(named, kv.create_revision) else UNKNOWN_AUTHOR
         return self.author_at(kv.key, kv.mod_revision)
@@ -156,6 +156,6 @@ class Store:
         return {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
 
     async def mount(self, user: UserNode) -> None:
-        """Mounts the znode tree, unless a ZooKeeper client has already caused that. Raises RequestError."""
+        """Stores the key prefix of the znode tree in the cluster, unless one is already set. Raises RequestError."""
         if not self.state.znodes.prefix and self.state.version >= RESTORING_VERSION:
             await mount(self._node, self._setting, user.timing.deadline())

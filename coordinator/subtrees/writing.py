@@ -141,7 +141,10 @@ class Plan:
         self.revisions: list[int] = []
         """The revisions that `run` has written."""
         self._owned: dict[str, list[tuple[Compare, Put]]] = {}
-        """The puts that must be made in another user's name, by user. Such keys act with their author's rights."""
+        """The puts that must be made in another user's name, by user.
+
+        The author matters for these keys, because the cluster uses the author's rights when it acts on them.
+        """
         self._changes: list[Change] = []
         self._znodes: list[SavedZnode] = []
         self._folders: list[SavedFolder] = []
@@ -149,7 +152,7 @@ class Plan:
         self._acls: dict[bytes, tuple[Acl, ...] | None] = {}
         """The new ACL of each key that is written. None means that the write sets no ACL, like a plain put."""
         self._closed: bytes | None = None
-        """The last folder that was refused. Writes below it are refused too."""
+        """The last folder (key prefix) whose metadata could not be written. Writes below it are refused too."""
         self._next_key = b""
         """The key of the change that is being planned. For a folder, it is the key of the next non-folder change."""
         self._acl_bytes = 0
@@ -220,7 +223,7 @@ class Plan:
             await user.rehearse(Write(txn))
 
     def refuse_writes(self, why: str) -> None:
-        """Marks all changes that need space as refused."""
+        """Marks all changes that would create or update an item as refused, with the reason `why`."""
         for place, outcome in enumerate(self.outcomes):
             if outcome in (Outcome.CREATED, Outcome.CHANGED):
                 self.outcomes[place], self.notes[place] = Outcome.REFUSED, why
@@ -298,7 +301,7 @@ class Plan:
         return [(user, self._with_details(Txn(compares, ops), self._folders)), *later]
 
     def _of_owner(self, owner: str, earlier: Sequence[Put]) -> tuple[UserNode, Txn]:
-        """Returns the author and the transaction for the keys of another owner.
+        """Returns a `UserNode` acting as `owner`, and the transaction for the keys to write in that user's name.
 
         `earlier` lists the puts of znodes in the plan's first transaction. That transaction also sets the ACLs of the
         folders that contain these znodes.
@@ -346,7 +349,7 @@ class Plan:
         if self._mode.move and change.origin is not None:
             user.require(DeleteRange(Selector(change.origin)))
             if (origin := user.state.get(change.origin)) is None:
-                return Outcome.SAME  # An earlier attempt has moved the origin, or it was deleted.
+                return Outcome.SAME  # An earlier attempt moved the source key, or it was deleted.
             if origin.mod_revision != item.revision or origin.key == item.key:
                 return Outcome.STALE
             guards.require_removable(self._store, origin)
@@ -375,7 +378,7 @@ class Plan:
         return Outcome.DELETED
 
     def _put(self, change: Change, now: KeyValue | None, *, moving: bool) -> Outcome:
-        """Plans the write of one key. `now` is the existing key, and `moving` means that the origin will be deleted."""
+        """Plans the write of one key. `now` is the existing key. With `moving`, the source key will be deleted."""
         key = change.item.key
         change = _without_lost_lock(change, now)
         wanted = self._resolve_session(change, now, self._wanted_content(change, now))
@@ -393,7 +396,8 @@ class Plan:
         always_written = self._mode.blind and not change.item.details.author
         if same and not always_written:
             if moving:
-                # The origin may only be deleted while this copy is unchanged.
+                # The destination already equals the source. Delete the source only if the destination is still
+                # unchanged when the transaction runs.
                 self._compare(key, now)
             return Outcome.SAME
         conflict = self._conflict(change, now)
@@ -458,7 +462,10 @@ class Plan:
         return None
 
     def _checked_put(self, change: Change, now: KeyValue | None, wanted: _Content) -> Put:
-        """Returns the put that writes `wanted`. Raises Refused if it breaks a rule for kinds, locks or sessions."""
+        """Returns the put that writes `wanted`.
+
+        Raises Refused if this kind of key may not be written, or if a lock or session prevents the write.
+        """
         item, present = change.item, _content_of(now)
         returns = change.origin == item.key and (change.exact or self._mode.blind)
         guards.require_writable(self._store, item, now, returns=returns)
@@ -503,14 +510,17 @@ class Plan:
         self._acls[put.key] = None if saved is None else saved.acl
 
     def _owner_of(self, change: Change) -> str:
-        """Returns the user with whose rights an item should act. An empty string means the user who writes it."""
+        """Returns the user whose rights the cluster should use when it acts on the written key.
+
+        An empty string means the user who makes this request.
+        """
         item, origin = change.item, change.origin
         if not self._store.acts_for_author(item.key, item.value or b""):
             return ""
         if item.details.author or origin is None or item.revision <= 0:
             return item.details.author
-        # Under its original key, the item did not act with anyone's rights, so it names no author. Use the user who
-        # last wrote the original key.
+        # The new key needs an author, but the original key did not, so the item records none. Use the user who last
+        # wrote the original key.
         self._user.require(Range(Selector(origin)))
         return self._store.author_at(origin, item.revision)
 
@@ -607,7 +617,7 @@ class Plan:
         return stored
 
     def _revealed(self, change: Change, hidden: ZnodeDetails) -> ZnodeDetails:
-        """Returns znode metadata with the hidden password hashes filled in from the item's origin.
+        """Returns znode metadata with the hidden password hashes filled in from the key being copied (the origin).
 
         An item from a file has no origin, so its hashes come from the znode's latest version with a matching ACL.
         """
@@ -667,7 +677,7 @@ class Plan:
     def _parent_acl(
         self, change: Change, details: ZnodeDetails, key: bytes, path: bytes | None
     ) -> tuple[Acl, ...] | None:
-        """Returns the ACL to set on a folder's znode, or None if its current ACL is strict enough.
+        """Returns the ACL to set on a folder's znode, or None if the current ACL allows no more than the item's.
 
         An ACL is only set on an implied znode, which has no key of its own.
         """

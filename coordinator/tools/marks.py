@@ -1,9 +1,9 @@
-"""The metadata names with which imports and bridges mark their copies, so that a copy is never copied back."""
+"""The metadata keys that mark service instances as copied from another registry, so they are never copied back."""
 
 IMPORTED = "imported-from"
-"""The metadata name that marks the catalog nodes which `import-consul` writes."""
+"""The metadata key that marks the Consul nodes (machines) which `import-consul` adds to the service catalog."""
 BRIDGED = "bridged-from"
-"""The metadata name that marks a bridge's copy of an instance.
+"""The metadata key that marks a service instance which `bridge-consul` or `bridge-eureka` has copied.
 
 Its value lists the registries that the instance came through, separated by commas, with the original's registry first.
 """

@@ -8,7 +8,7 @@ import msgspec
 
 
 class Job(msgspec.Struct, array_like=True):
-    """A call of a function."""
+    """A request to a worker process to call a function."""
 
     module: str
     function: str

@@ -50,7 +50,7 @@ class Jobs:
             self._run()
 
     def then(self, call: Callable[[], object]) -> None:
-        """Calls a function when all present jobs are done."""
+        """Calls a function when all jobs added so far are done."""
 
         def job() -> Job:
             call()
@@ -62,14 +62,14 @@ class Jobs:
             call()
 
     async def finished(self) -> None:
-        """Waits until all present jobs are done."""
+        """Waits until all jobs added so far are done."""
         if self._jobs:
             done = asyncio.Event()
             self.then(done.set)
             await done.wait()
 
     def free(self, *containers: dict[Any, Any] | set[Any] | list[Any]) -> None:
-        """Empties unused containers in steps. Dropping them would free all their content at once."""
+        """Empties large collections over several turns, because freeing all items at once would block the loop."""
         for each in containers:
             if len(each) > TURN_SESSIONS:
                 self.add(_emptied(each))
@@ -96,7 +96,10 @@ class Jobs:
 
 
 class Rechecks(Generic[ItemT]):
-    """Rechecks streams or connections in steps. An item that is added again while it waits is checked only once."""
+    """Calls a check function on many client streams or connections, spread over several turns of the event loop.
+
+    An item that is added again while it waits is checked only once.
+    """
 
     def __init__(self, check: Callable[[ItemT], None]) -> None:
         """`check` is called for each item, even if that stream or connection has ended since it was added."""

@@ -11,7 +11,9 @@ from coordinator.work.scheduler import Turn, current_scheduler
 
 
 class TurnLock:
-    """A FIFO lock that can pass through many waiters in one turn of the event loop, within the scheduler's budget.
+    """A FIFO lock that many waiters can hold one after another within a single turn (iteration) of the event loop.
+
+    Only the scheduler's time budget for that turn limits their number.
 
     `asyncio.Lock` would fall behind: it serves only one waiter per turn, while a flood of requests adds many new
     waiters in each turn.
@@ -23,7 +25,7 @@ class TurnLock:
 
     @asynccontextmanager
     async def held(self, user: str) -> AsyncIterator[None]:
-        """Holds the lock in the block. The work is scheduled on behalf of `user`."""
+        """Holds the lock during an `async with` block. A task that had to wait resumes in `user`'s scheduler queue."""
         turn: Turn[None] | None = None
         try:
             if self._held:

@@ -27,7 +27,7 @@ from coordinator.thresholds import LAG_S
 TURN_S = 0.004
 """The time budget for clients' work in one turn of the event loop. Work that has begun is not interrupted."""
 BACKLOG_FACTOR = 3
-"""The factor by which the budget is computed while admitted requests pile up.
+"""Determines how far the time budget grows beyond `TURN_S` while the queues have a backlog.
 
 The budget is then this multiple of the time that the loop has spent on other work since it last served the queues.
 """
@@ -53,7 +53,7 @@ A time limit is not enough for refusals, because most of their cost arises later
 """
 
 DELAY_S_MAX = 0.05
-"""The maximum delay that other work or a pause of the process can add to the measured time of a slice."""
+"""When a queue's speed is measured, a delay from other work or a process pause counts as at most this long."""
 DECAY = 0.95
 """The weight of earlier slices in the moving average of a queue's speed."""
 SLICES_MIN = 8
@@ -95,7 +95,7 @@ _AHEAD = {
     Kind.REQUESTS: (Kind.REQUESTS, *_OF_READS),
     Kind.WATCHES: (Kind.WATCHES, Kind.RESUMED, *_OF_READS),
 }
-"""Maps the first queue of a new call to all queues in which the call may have to wait."""
+"""Maps the queue that a new request enters first to all queues in which that request may have to wait."""
 _BACKLOG_S = {
     Kind.INPUT: READ_WAIT_S_MAX,
     Kind.REQUESTS: LAG_S,
@@ -180,12 +180,12 @@ class Scheduler:
         self._scheduled = False
         self._ends_at = 0.0
         self._budget_given = False
-        """Whether the budget that ends at `_ends_at` may have begun in this turn of the loop."""
+        """Whether this turn of the loop may already have had its time budget, so `has_time` must not start another."""
         self._budget_s_max = TURN_S_MAX
         self._left_at = 0.0
         """When the queues were last served."""
         self.worked_s = 0.0
-        """A clock that only runs while the queues are served."""
+        """The total time spent running queued work, in seconds."""
 
     def fit_to_elections(self, timeout_s: float) -> None:
         """Keeps the budget far below the shortest election timeout."""
@@ -302,7 +302,7 @@ class Scheduler:
                     self._add(*each)
                 if queues:
                     self._schedule()
-            # New input gets at most the normal budget, even if more of an enlarged budget is left.
+            # Work that now starts without queueing gets at most `TURN_S`, even if more of an enlarged budget is left.
             self._ends_at = min(self._ends_at, now + TURN_S)
         self._budget_given = bool(queues)
 
@@ -320,7 +320,7 @@ class Scheduler:
         return grown_s if grows else TURN_S
 
     def _serve_next(self, began: float) -> float:
-        """Gives the next queue its slice; returns the time at its end."""
+        """Runs work from the next queue for one slice, and returns the time at which it stopped."""
         key, queue = next(iter(self.queues.items()))
         turns, pieces = queue.turns, 0
         now, ends_at = began, min(began + SLICE_S, self._ends_at)

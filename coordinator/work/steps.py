@@ -28,7 +28,7 @@ class TimeSlicer:
     __slots__ = ("_ends_at", "_scheduler", "_user")
 
     def __init__(self, user: str) -> None:
-        """The work is scheduled on behalf of `user`."""
+        """`user` is the user who asked for the work. The slices wait in that user's queue in the scheduler."""
         self._user = user
         self._scheduler = current_scheduler()
         self._ends_at = perf_counter() + SLICE_S if self._scheduler.has_time() else 0.0

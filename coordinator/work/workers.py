@@ -1,4 +1,4 @@
-"""Runs work that can't be split into steps in other processes, which have limits of time and memory.
+"""Uses worker processes, with limits on time and memory, to run long work that can't be split into steps.
 
 A thread would not do: it competes with the event loop for the interpreter, and can't be killed.
 """
@@ -35,7 +35,7 @@ IDLE_S = 300.0
 WALL_TIME_FACTOR = 20
 """A job is also ended when its wall-clock time exceeds this multiple of its CPU time limit, plus a minute."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
-"""The reason of the error for a job whose process was killed or has crashed."""
+"""The `RequestError.reason` for a job whose process was killed or has crashed."""
 
 ResultT = TypeVar("ResultT")
 
@@ -135,7 +135,8 @@ class Workers:
             worker.after(60 + WALL_TIME_FACTOR * limit_s, worker.kill)
             running = asyncio.wrap_future(self._threads.submit(worker.exchange, job))
             running.add_done_callback(partial(self._finished, user, worker))
-            # The job keeps running if the caller is cancelled, because restarting the process would cost more.
+            # The job keeps running if the caller is cancelled, because killing its process and starting a new one would
+            # cost more than finishing the job.
             answer = await asyncio.shield(running)
         if self._closed:
             raise RequestError(

@@ -14,7 +14,10 @@ from collections.abc import Callable
 from coordinator.tools.bridge.registry import MALFORMED, OURS, Refused, Registry, Unavailable
 
 CACHE_S = 35.0
-"""The minimum duration of the cleanup. Eureka caches its lists, so they may lack copies from the last 30 seconds."""
+"""The minimum duration of the cleanup.
+
+Eureka caches its instance lists, so an instance that the bridge copied may take 30 seconds to appear in them.
+"""
 RETRY_S = 600.0
 """How long the process keeps retrying while the registry is down."""
 

@@ -32,11 +32,12 @@ from coordinator.tools.cluster_identity import Identity, consul_identity
 from coordinator.tools.marks import IMPORTED
 
 SERVERS = "consul"
-"""The service of Consul's servers, which always has instances."""
+"""The service name under which Consul lists its own servers. This service always has instances."""
 REREAD_S = 30.0
 """The maximum time between two reads of a service.
 
-Services are reread periodically, because the index of the service list does not change when a node gets a new address.
+Services are reread periodically, because the `X-Consul-Index` of the service list does not change when a machine in the
+catalog gets a new address.
 """
 STATUSES = ("passing", "warning", "critical")
 
@@ -70,11 +71,14 @@ class Consul(Registry):
         self._real = real
         self._services: dict[str, _Service] = {}
         self._imported: dict[tuple[str, str, int], Json] = {}
-        """The `catalog/deregister` request body for each imported instance, by service, address and port."""
+        """The `catalog/deregister` request body for each instance that an earlier import registered.
+
+        The dict's keys are (service, address, port).
+        """
         self._mesh: set[str] = set()
         """The service-mesh services that have already been reported to the user as not copied."""
         self._takes_ports = True
-        """False once this side has refused named ports."""
+        """False once this registry has refused a registration because of its `Ports` field (named ports)."""
 
     async def identify(self) -> Identity:
         def parse(answer: Answer) -> Identity:
@@ -184,7 +188,7 @@ class Consul(Registry):
         checks = [lease | {"DeregisterCriticalServiceAfter": "1m"}]
         if copy.status == "critical":
             # Report the failure in a second check. If the first check were critical, Consul would deregister the copy
-            # although its original exists.
+            # although the instance still exists in the other registry.
             failed = {"CheckID": f"{copy.id}:original", "Name": "Health of the original"}
             checks.append(failed | {"TTL": ttl, "Status": "critical"})
         body = {"Name": copy.service, "ID": copy.id, "Meta": copy.metadata, "Checks": checks}

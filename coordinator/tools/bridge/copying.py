@@ -2,8 +2,9 @@
 
 Each side is read by one task and written by another, so a side that hangs delays nothing on the other side. A copy has
 its own id, which differs from the original's and is the same for all bridges. So writing a copy never overwrites an
-original. Likewise, a program that moves to the other registry does not overwrite its own copy when it registers there.
-A bridge removes only the copies that it has maintained itself; other copies expire because nobody renews them.
+original. Likewise, if a program starts to register with the other registry directly, it does not overwrite the copy
+that the bridge keeps there. A bridge removes only the copies that it has maintained itself; other copies expire because
+nobody renews them.
 
 The registry with the original is the *source*, and the registry with the copy is the *target*. A bridge writes a copy
 only while it can see the original. While the source is down, the bridge only renews the copies that have not expired.
@@ -56,7 +57,10 @@ class Side:
         self.registry = registry
         self.name = registry.name
         self.instances: list[Instance] | None = None
-        """The instances, or None before the first read. The list is replaced only after a change or an outage."""
+        """The instances, or None before the first read.
+
+        The same list object is kept until the instances change or the registry recovers from an outage.
+        """
         self.failure = ""
         """Why the last read failed; empty if it succeeded."""
         self.recoveries = 0
@@ -364,7 +368,7 @@ class Direction:
 
 
 def _agrees(listed: Instance, wanted: Instance) -> bool:
-    """Returns whether a listed copy equals the wanted copy, ignoring fields that the registry has added."""
+    """Returns whether a copy read from the target equals `wanted`, ignoring fields that the target has added."""
     fields = {name: listed.fields.get(name) for name in wanted.fields}
     return replace(listed, fields=fields, node="") == wanted
 
@@ -378,8 +382,8 @@ async def bridge(
 ) -> list[str]:
     """Runs a bridge until `stop` is set; returns messages about the problems that remain.
 
-    Raises Unavailable if a side can't be read at the start, unless there are copies of its instances to keep. Raises
-    Mixed if one side's servers belong to several clusters, or if both sides are the same cluster.
+    Raises Unavailable if a side can't be read at the start, unless the other side still has unexpired copies of its
+    instances. Raises Mixed if one side's servers belong to several clusters, or if both sides are the same cluster.
     """
     one, other = await asyncio.gather(theirs.identify(), ours.identify())
     if one.is_same(other):

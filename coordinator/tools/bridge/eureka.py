@@ -1,4 +1,7 @@
-"""Reads and writes instances through Eureka's API, as one side of a bridge. Copies are instances with a lease."""
+"""Reads and writes instances through Eureka's API, as one side of a bridge.
+
+Each instance copied from the other registry is registered with a lease, which the bridge renews.
+"""
 
 from __future__ import annotations
 
@@ -153,7 +156,7 @@ class Eureka(Registry):
             raise refusals[0]
 
     async def _find(self, copy: Instance) -> Json | None:
-        """Returns Eureka's record of a copy, or None. Unlike the lists, this lookup bypasses Eureka's cache."""
+        """Returns Eureka's record of a copy, or None. Reading a single instance bypasses Eureka's cache."""
         document = await self._if_present("GET", copy)
         return None if document is None else dict(document["instance"])
 

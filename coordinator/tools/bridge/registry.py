@@ -29,7 +29,7 @@ Say = Callable[[str], None]
 
 
 class Unavailable(CoordinatorError):
-    """A registry does not answer, or does not show all that it has."""
+    """A registry does not answer, or hides some of its services from the bridge."""
 
 
 class Hiding(Unavailable):
@@ -37,7 +37,7 @@ class Hiding(Unavailable):
 
 
 class Mixed(CoordinatorError):
-    """The servers of one side belong to several registries, or both sides are the same one."""
+    """The addresses given for one registry belong to different clusters, or both registries are the same cluster."""
 
 
 class Refused(CoordinatorError):
@@ -60,7 +60,7 @@ class Instance:
     fields: Mapping[str, Any]
     """All other copied fields, in the format of a registration request."""
     node: str = ""
-    """The Consul node within which `id` is unique. Empty if the id is unique within the service."""
+    """The Consul node (machine) within which `id` is unique. Empty if the id is unique within the service."""
 
     @property
     def via(self) -> list[str]:
@@ -103,7 +103,7 @@ class Registry(ABC):
         """Restarts the TTL of a copy, even if it has expired. Raises Refused if the copy must be written again."""
 
     async def has_expired(self, copy: Instance) -> bool:
-        """Returns whether a copy that is listed may have outlasted its TTL."""
+        """Returns whether a copy may have expired although the registry still lists it."""
         return False
 
     @abstractmethod
@@ -111,7 +111,11 @@ class Registry(ABC):
         """Removes a copy, if it exists."""
 
     def accepted(self, metadata: Mapping[str, str]) -> Mapping[str, str]:
-        """Returns the metadata that this registry accepts in a copy, leaving room for the entry `BRIDGED`."""
+        """Returns the entries of `metadata` that this registry accepts.
+
+        The bridge adds the entry `BRIDGED` afterwards, so the result must stay below any limit on the number of
+        entries.
+        """
         return metadata
 
     def accepted_fields(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:

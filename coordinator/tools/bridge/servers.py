@@ -20,7 +20,7 @@ from coordinator_common.tls import CurrentContext
 
 READ = aiohttp.ClientTimeout(sock_connect=2, sock_read=10)
 WRITE = aiohttp.ClientTimeout(sock_connect=2, sock_read=3)
-"""The write timeout is short, so that copies are renewed through another server before they expire."""
+"""The write timeout is short, so that the bridge can fail over before the instances that it has copied expire."""
 HIDING = (PARTIAL_VIEW, "X-Consul-Results-Filtered-By-ACLs")
 """The response headers that mark a list as possibly incomplete."""
 ITEM_REFUSALS = range(300, 501)
@@ -110,7 +110,11 @@ class Servers:
             self.identity = max(self.identity, found, key=any)
 
     async def read(self, path: str, refusals: range = range(0)) -> Answer:
-        """Returns a complete list. Raises Unavailable, and Refused for the statuses of `refusals`."""
+        """Sends a GET request for a list, such as the list of services, and returns the response.
+
+        Raises Unavailable if no server answers or the list was filtered. Raises Refused if the HTTP status is in
+        `refusals`.
+        """
         answer = await self._ask_any("GET", path, None, refusals)
         if any(answer.headers.get(name) == "true" for name in HIDING):
             raise Hiding("it hides services: allow the bridge to read all")

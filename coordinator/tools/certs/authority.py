@@ -59,7 +59,7 @@ class Described:
 
 
 def describe(certificate: bytes) -> Described:
-    """Reads the first certificate in PEM. Raises ValueError."""
+    """Parses the first certificate in the given PEM data. Raises ValueError."""
     try:
         found = x509.load_pem_x509_certificate(certificate)
         extensions = {type(each.value): each.value for each in found.extensions}

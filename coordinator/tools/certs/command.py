@@ -123,7 +123,7 @@ def ca_command(folder: Path, days: int, force: bool) -> None:
     place = CertificateFolder(folder)
     if not force:
         place.refuse_existing(AUTHORITY)
-    # Slow to import.
+    # This module is slow to import, so import it only when it is needed.
     from coordinator.tools.certs.authority import create_authority
 
     issued = create_authority(days)

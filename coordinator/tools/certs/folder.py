@@ -61,7 +61,7 @@ class CertificateFolder:
             raise ConfigError(f"can't read {error.filename}: {error.strerror}") from None
 
     def refuse_existing(self, name: str) -> None:
-        """Raises ConfigError if there are files of this name."""
+        """Raises ConfigError if the folder already has `name`.pem or `name`.key."""
         pair = self.pair(name)
         for file in (pair.certificate, pair.key):
             if os.path.lexists(file):

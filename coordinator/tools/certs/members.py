@@ -13,7 +13,7 @@ ANYWAY = "or go on with --force"
 
 
 def vitals_of_members(context: str) -> dict[str, Vitals]:
-    """Returns the `Vitals` of all members, by name. Raises ConfigError if a member does not report its CAs.
+    """Returns each member's status report, by name. Raises ConfigError if a member does not report its CAs.
 
     `context` is a `coordctl` context.
     """

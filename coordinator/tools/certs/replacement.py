@@ -34,7 +34,7 @@ from coordinator_common.diagnosis import authorities
 from coordinator_common.diagnosis.facts import Vitals
 
 Members = Callable[[], Mapping[str, Vitals]]
-"""A function that returns the `Vitals` of all members, by name."""
+"""A function that returns each member's status report, which lists the CAs that it trusts, by member name."""
 
 RELOAD_S = 5.0
 """How long a node may take to notice files that were installed just now."""
@@ -122,9 +122,10 @@ class Replacement:
         return [file for file in found if authority in _certificates(file)]
 
     def _chain(self) -> list[x509.Certificate]:
-        """Returns the signing CA, followed by the CAs above it in `ca.pem`.
+        """Returns the signing CA, followed by its chain of issuers from `ca.pem`.
 
-        The CAs above it must be removed with it, because a node that trusts them still trusts the signing CA.
+        When the signing CA is retired, its issuers must be removed too, because a node that trusts them still trusts
+        the signing CA.
         """
         chain, others = [self._signing], _certificates(self._own.certificate)
         for link in chain:

@@ -31,7 +31,7 @@ POLL_S = 0.05
 LOG_TAIL_LINES = 5
 
 Spawn = Callable[[Node, Sequence[Node], Launch], tuple[int, str]]
-"""A function that starts one node, given all nodes of its cluster. It returns the pid and the `launch.identity`."""
+"""A function that starts one node, given all nodes of its cluster. It returns the process's pid and start time."""
 
 
 class LocalCluster:

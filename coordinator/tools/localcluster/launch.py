@@ -4,7 +4,7 @@ The system reuses pids. So each pid is stored together with the start time of it
 the stored one only if both its pid and its start time match.
 
 Without /proc, as on macOS, the start time comes from `ps`, whose output changes with the time zone and the language. So
-on such systems, a process also counts as the same if its command line contains the cluster's token.
+on such systems, a process also counts as the same if its command line has this cluster's random `--cluster-token`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PS_ATTEMPTS = 3
 PROC = Path("/proc")
 
 Process = tuple[int, str] | tuple[int, str, str]
-"""The arguments of `is_running`."""
+"""Identifies a process by its pid, its start time and optionally its `--cluster-token`; see `is_running`."""
 
 _children: dict[int, subprocess.Popen[bytes]] = {}
 """The node processes that this process has started, by pid. They must be reaped, or they would remain as zombies."""
@@ -69,7 +69,7 @@ def _has_data(node: Node) -> bool:
 
 
 def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
-    """Starts a node, whose output goes to its log. Returns its pid and identity."""
+    """Starts a node, whose output goes to its log. Returns the pid and start time of its process."""
     node.log.parent.mkdir(parents=True, exist_ok=True)
     with node.log.open("ab") as log:
         try:
@@ -86,7 +86,7 @@ def spawn(node: Node, nodes: Sequence[Node], launch: Launch) -> tuple[int, str]:
     try:
         started = identity(child.pid)
     except BaseException:
-        # Kill the node, because no later command could find it without its identity.
+        # Kill the node, because no later command could recognise its process without the start time.
         child.kill()
         child.wait()
         raise

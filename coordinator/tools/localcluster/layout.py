@@ -1,7 +1,7 @@
 """The nodes of a local cluster, their ports, and the files in the cluster's folder.
 
 DIR/cluster.json   {"nodes": [{"name", "pid", "client", "peer", "http", "data_dir", "dns", …}, …]}, for other tools
-DIR/launch.json    for this package only: the cluster's token, and the identity of each process
+DIR/launch.json    for this package only: the cluster's token, and the start time of each process
 DIR/lock           locked while a process changes the two files above
 DIR/certs/         certificates and keys, if the cluster was started with --tls
 DIR/n1/            data of node n1; its log is DIR/n1/log
@@ -33,7 +33,7 @@ PORTS = {
     for setting in all_settings(SECTIONS).values()
     if setting.listening is not None and setting.listening.local_port is not None
 }
-"""The offset of each listener in a node's block of ports, by the name of its setting without `_address`."""
+"""Each listener's port as an offset from the node's first port, by name (such as `peer` for `peer_address`)."""
 PORTS_USED = max(PORTS.values()) + 1
 LOCK_TIMEOUT_S = 60.0
 
@@ -60,7 +60,7 @@ class Node:
     http: str
     data_dir: str
     gateways: dict[str, str] = field(default_factory=dict)
-    """The gateways' addresses, keyed like `PORTS`.
+    """The addresses at which the node serves other protocols, by gateway name, such as `dns`.
 
     A node that an older release created has no address for gateways that were added since.
     """
@@ -76,12 +76,12 @@ class Node:
         data_dir: str,
         **gateways: str,
     ) -> Node:
-        """Returns the node of an entry of cluster.json."""
+        """Builds a `Node` from the fields of its JSON object in cluster.json."""
         return cls(name, pid, client, peer, http, data_dir, gateways)
 
     @property
     def entry(self) -> dict[str, object]:
-        """The entry of cluster.json."""
+        """The JSON object that describes this node in cluster.json."""
         return {"name": self.name, "pid": self.pid, **self.addresses, "data_dir": self.data_dir}
 
     @property
@@ -95,7 +95,7 @@ class Node:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """All addresses, keyed like `PORTS`."""
+        """All addresses of the node, by listener name, such as `client` or `dns`."""
         return {"client": self.client, "peer": self.peer, "http": self.http, **self.gateways}
 
     @property
@@ -110,7 +110,7 @@ class Launch:
 
     token: str = field(default_factory=lambda: secrets.token_hex(8))
     started: dict[str, str] = field(default_factory=dict)
-    """The identity of each node's process (`launch.identity`), by node name."""
+    """The start time of each node's process (`launch.identity`), by node name."""
     joined: list[str] = field(default_factory=list)
     """Names of the nodes that were added later, and therefore start with --join."""
     stopped: bool = False
@@ -197,7 +197,7 @@ class Folder:
         return (self.path / "cluster.json").exists()
 
     def node(self, number: int) -> Node:
-        """Returns the node with this number in its name. After `forget`, that need not be its position in `nodes`."""
+        """Returns the node with this number in its name. Numbers can have gaps after a node was removed."""
         if not self.exists:
             raise ClusterError(f"there is no cluster in {self.path}: start one first")
         for node in self.nodes:
@@ -223,7 +223,7 @@ class Folder:
                 " delete the folder to start with a new cluster"
             ) from error
         for node in self.nodes:
-            # The folder may have been moved.
+            # Ignore the stored path, because the cluster's folder may have been moved.
             node.data_dir = str(self.path / node.name)
 
     def write(self) -> None:

@@ -33,7 +33,7 @@ PAUSE_S = 0.2
 
 
 class Consuls:
-    """Implements `Systems` for Consul's API. Call `close` to stop its threads."""
+    """The source and target of a migration through Consul's API. Call `close` to stop its threads."""
 
     revision = 0
 
@@ -88,7 +88,7 @@ class Consuls:
             advance(len(survey.steps) - count)
         for step in survey.steps if survey.omissions else ():
             # The read may be incomplete, and an item that ACLs hide looks as if it had been deleted. So treat every
-            # deletion as unexpected.
+            # deletion as unexpected, which subjects it to the safety checks in `transfer.py`.
             step.expected = False
         return survey
 

@@ -154,7 +154,10 @@ class Api:
             connection.close()
 
     def _get(self, path: str, shape: object, omissions: list[str]) -> Any:
-        """Returns the document at a path, as it was sent. Adds to `omissions` if ACLs have filtered the answer."""
+        """Returns the JSON body of a GET request, after checking that it matches the type `shape`.
+
+        Adds a message to `omissions` if ACLs have filtered the answer.
+        """
         answer, endpoint = self.ask("GET", path), path.partition("?")[0]
         try:
             msgspec.convert(answer.document, shape)
@@ -169,7 +172,7 @@ class Api:
         return set(self._get("catalog/services", dict, omissions))
 
     def optional(self, path: str) -> Any:
-        """Returns the document at a path; None if it is refused."""
+        """Returns the JSON body of a GET request, or None if the server rejects the request."""
         try:
             return self.ask("GET", path).document
         except Rejected:
@@ -181,7 +184,7 @@ class Api:
         return told if isinstance(told, dict) and "SeesAllKeys" in told else None
 
     def keys(self, prefix: bytes, omissions: list[str]) -> Iterator[dict[str, Any]]:
-        """Yields the entries with a prefix."""
+        """Yields the key/value entries whose keys start with `prefix`."""
         try:
             yield from self._get(f"kv/{quote(prefix)}?recurse", list[_Key] | None, omissions) or ()
         except Rejected as refusal:
@@ -196,7 +199,7 @@ class Api:
                     yield from self.keys(longer, omissions)
 
     def _entries(self, name: str, omissions: list[str]) -> Any:
-        """Returns a service's entries, with one retry. Raises Refused if only this service is unreadable."""
+        """Reads a service's instances, retrying once. Raises Refused if only this service is unreadable."""
         for last in (False, True):
             try:
                 return self._get(

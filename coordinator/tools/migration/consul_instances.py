@@ -29,7 +29,10 @@ RESERVED_CHECKS = (
     "_service_state",
     "consul.node",
 )
-"""The check ids (before any colon) that the target reserves. A source check with such an id gets `CHECK_PREFIX`."""
+"""The check ids (before any colon) that the target reserves.
+
+If a check in the source has such an id, `CHECK_PREFIX` is put before the id of its copy.
+"""
 SERVICE_FIELDS = (
     *("ID", "Service", "Tags", "Address", "TaggedAddresses"),
     *("Port", "Ports", "Meta", "Weights", "EnableTagOverride"),
@@ -42,13 +45,13 @@ NOT_COMPARED_IN_CHECKS = (
 )
 
 Entry = dict[str, Any]
-"""An item of `health/service`."""
+"""One instance in the response of `/v1/health/service`, with its Consul node (machine) and its checks."""
 Place = tuple[str, str]
-"""Identifies an instance by its node's name in the target, in lower case, and its service id."""
+"""Identifies an instance in the target: the lower-case name of its Consul node (machine), and its service id."""
 
 
 class _Change(NamedTuple):
-    """The `Step.content` of an instance: the requests that update its copy."""
+    """The requests that update an instance's copy in the target. They are stored in `Step.content`."""
 
     requests: list[tuple[str, dict[str, Any]]]
     """The path and body of each PUT request."""
@@ -66,9 +69,9 @@ def _ill(entry: Entry) -> int:
 
 
 def _node_name(name: str) -> str:
-    # Coordinator names the nodes of its own clients after their addresses, as in `ip-10-0-0-7`. If a source node has
-    # such a name, add a suffix. Otherwise its copied instances could end up on the same node as a program that has
-    # already moved to Coordinator.
+    # When a program registers directly with Coordinator, its Consul node (machine) is named after its IP address, as in
+    # `ip-10-0-0-7`. If a source node has such a name, add a suffix. Otherwise its copied instances could end up on the
+    # same node as a program that has already moved to Coordinator.
     return f"{name}-imported" if name.lower().startswith("ip-") else name
 
 
@@ -140,7 +143,7 @@ class Instances:
         self._known: set[Place] = set()
         """The instances that this run has seen in the source."""
         self._bridged: set[tuple[object, ...]] = set()
-        """The endpoints that a bridge has copied to the target.
+        """The instances that `bridge-consul` has copied to the target, each identified by `_endpoint`.
 
         They are not imported, because the bridge would remove the imported duplicates.
         """
@@ -150,7 +153,10 @@ class Instances:
     def _both(
         self, omissions: list[str]
     ) -> tuple[dict[Place, Entry], dict[Place, Entry], set[str]]:
-        """Returns the source's instances, their copies, and the target's nodes that have non-imported instances."""
+        """Returns the source's instances, their copies in the target, and a set of Consul node names.
+
+        The set names the target's nodes on which instances were registered by something other than an import.
+        """
         unread = self._unread = {}
         originals = {
             (_node_name(entry["Node"]["Node"]).lower(), entry["Service"]["ID"]): entry
@@ -166,14 +172,15 @@ class Instances:
                 copies[entry["Node"]["Node"].lower(), entry["Service"]["ID"]] = entry
             else:
                 taken.add(entry["Node"]["Node"].lower())
-        # Also skip services that are unreadable in the target, because a write might replace unknown instances.
+        # Also skip services that are unreadable in the target, because a write might overwrite instances that this
+        # command could not see.
         unread |= unread_here
         originals = {p: e for p, e in originals.items() if e["Service"]["Service"] not in unread}
         copies = {p: e for p, e in copies.items() if e["Service"]["Service"] not in unread}
         return originals, copies, taken
 
     def plan(self, survey: Survey) -> None:
-        """Adds the steps for all instances to a survey."""
+        """Compares the instances of source and target, and adds the planned action for each to `survey`."""
         originals, copies, taken = self._both(survey.omissions)
         for place, entry in sorted(originals.items()):
             step = self._step(place, entry, copies.get(place))

@@ -31,7 +31,7 @@ SIZE_BYTES_MAX = 500 * 1024
 """The maximum size of a transaction's JSON body."""
 NOT_COMPARED = ("CreateIndex", "ModifyIndex", "LockIndex", "Session", "Namespace", "Partition")
 NEVER = (1 << 63) - 1
-"""An index that no key has."""
+"""A `ModifyIndex` that no key has, so that a `check-index` operation with it always fails."""
 CONFLICT = 409
 IF_ABSENT = {"Verb": "cas", "Index": 0}
 _KEY_SIZE = re.compile(r"key's size in bytes\D+(\d+)")
@@ -60,7 +60,7 @@ class Keys:
         return ((key, one.get(key), other.get(key)) for key in sorted({*one, *other}))
 
     def plan(self, survey: Survey, value_size_bytes_max: int | None) -> None:
-        """Adds the steps for all keys to a survey."""
+        """Compares the keys of source and target, and adds the planned action for each key to `survey`."""
         locked, originals = 0, 0
         is_ephemeral = functools.cache(self._deletes_its_keys)
         for key, wanted, found in self._both(survey.omissions):
@@ -150,7 +150,8 @@ class Keys:
 
     def views(self, omissions: list[str]) -> Iterator[View]:
         for key, *both in self._both(omissions):
-            # A key without a value may have null or "" as its value, so ignore both.
+            # A key without a value may have null or "" as its value, so leave null and empty fields out of the
+            # comparison.
             one, other = (
                 entry
                 and {

@@ -21,7 +21,7 @@ UNKNOWN = Rule("", "", "deny")
 
 
 def understood(text: str) -> list[Rule]:
-    """Returns the rules of a policy in HCL or JSON."""
+    """Parses a policy's HCL or JSON text into rules. Returns `[UNKNOWN]` if the text can't be parsed."""
     try:
         return rules_of(text)
     except RequestError:
@@ -33,7 +33,7 @@ def gaps_in(
 ) -> Iterator[str]:
     """Yields each reason why `rules` may hide keys under `prefix` or, with `services`, services and nodes.
 
-    If the user has `vouched` for the token, only rules that explicitly deny a part of the data count.
+    `vouched` means that the user gave --token-reads-all. Then only rules that explicitly deny a part of the data count.
     """
     if UNKNOWN in rules and not vouched:
         yield "has a rule that may deny something"

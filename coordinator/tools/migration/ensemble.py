@@ -61,7 +61,7 @@ class _Request(NamedTuple):
 
 
 class Ensemble:
-    """A session with the servers of one side."""
+    """A ZooKeeper session with either the source or the target of a migration."""
 
     def __init__(self, name: str, client: Any) -> None:
         """`name` identifies this side in messages, and `client` is a `KazooClient`."""
@@ -75,7 +75,10 @@ class Ensemble:
         return int((self.client.client_id or (-1,))[0])
 
     def result(self, answer: Any) -> Any:
-        """Waits for the result of a request. Raises StoreError; the cause of a Refused is kazoo's error."""
+        """Waits for the result of a request. Raises StoreError.
+
+        If the server refuses the request, the error is a `Refused` whose `__cause__` is kazoo's exception.
+        """
         try:
             return answer.get(timeout=CALL_S)
         except _LOST:
@@ -90,7 +93,8 @@ class Ensemble:
         """Sends a request that may exceed the server's unknown size limit.
 
         A server closes the connection on such a request, without an error message. If that happens twice to a request
-        above the default limit, this method raises Refused, naming `setting`.
+        above the default limit, this method raises Refused. Its message names `setting`, the server setting that
+        controls the limit.
         """
         for _ in range(2 if size_bytes < self._too_large_bytes else 0):
             try:
@@ -172,7 +176,7 @@ def is_within(path: str, top: str) -> bool:
 
 
 def login_refused(name: str, auth: Sequence[tuple[str, str]]) -> StoreError:
-    """Returns the error for credentials that a side does not accept."""
+    """Returns the error for credentials that the source or target called `name` does not accept."""
     importing = any(scheme == IMPORT_SCHEME for scheme, _ in auth)
     return StoreError(f"{name} {_NO_IMPORT if importing else 'refuses the name or the password'}")
 
@@ -183,7 +187,7 @@ def connected(
 ) -> Iterator[Ensemble]:
     """Opens a session. `auth` holds pairs of a scheme and its credentials. Raises StoreError."""
     files = tls or Tls()
-    # kazoo's own messages would only repeat the error.
+    # Silence kazoo's log, which would only repeat the errors that this module raises.
     logging.getLogger("kazoo").addHandler(logging.NullHandler())
     client = KazooClient(
         ",".join(endpoints),

@@ -39,7 +39,7 @@ def _exchange(link: socket.socket, request: bytes) -> bytes:
 
 
 class Servers(NamedTuple):
-    """The servers of one side. The fields are the arguments of `ensemble.connected`."""
+    """The servers of a migration's source or target. The fields are the arguments of `ensemble.connected`."""
 
     name: str
     endpoints: Sequence[str]
@@ -47,7 +47,7 @@ class Servers(NamedTuple):
     auth: Sequence[tuple[str, str]]
 
     def _greet(self, endpoint: str, session: Connect | None = None) -> Connect | None:
-        """Opens or resumes a session, which is left to expire. Returns None if the server does not answer."""
+        """Opens or resumes a session, and never closes it. Returns None if the server does not answer."""
         files = self.tls or Tls()
         id, password = (session.session_id, session.passwd) if session else (0, bytes(16))
         try:

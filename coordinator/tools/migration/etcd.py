@@ -78,7 +78,7 @@ def _delete(key: bytes, *, expected: bool) -> Step:
 
 
 def _collisions(foreign: dict[str, list[bytes]]) -> Iterator[str]:
-    """Yields warnings about keys that lie under a service's reserved prefix, but don't belong to the catalog."""
+    """Yields warnings about keys under `/services/NAME/` that are not records of Coordinator's service catalog."""
     for name, keys in islice(foreign.items(), FOREIGN_SERVICES_MAX):
         more = f" and {len(keys) - 1} more keys are" if keys[1:] else " is"
         yield (
@@ -101,7 +101,7 @@ def _fields(kv: Key | None) -> dict[str, object] | None:
 
 
 class Stores:
-    """Implements `Systems` for etcd's API. Call `close` to release its threads and connections."""
+    """The source and target of a migration through etcd's API. Call `close` to release threads and connections."""
 
     things = "keys"
     blind_spots = "revisions, versions, history, users, roles, leases without keys, and the full TTL of leases"
@@ -253,7 +253,8 @@ class Stores:
             if len(steps) > 1:
                 raise
             if self._found(new[0].key) is None:
-                # The key and value may still fit into a request without a condition.
+                # The transaction was too large. Retry as a plain put, which is smaller because it does not check that
+                # the key is absent.
                 return self._target.write(ops)
         # The key already exists in the target. This command may have written it itself, in an attempt whose reply was
         # lost. So report a conflict only if the content differs.

@@ -13,7 +13,7 @@ PERIOD_S = 0.5
 TTL_S_MIN = 5
 """The minimum TTL with which a lease is granted in the target."""
 MARGIN_S = 6.0
-"""A copied lease that is still needed is renewed when it has less time left than this, regardless of its original."""
+"""A lease in the target is renewed when it has less time left than this, even if the source's lease ends sooner."""
 
 
 class _Copy(NamedTuple):
@@ -49,7 +49,7 @@ class Leases:
         self._closed.set()
 
     def start_over(self) -> None:
-        """Resets the state. Call this before all keys are read and written again."""
+        """Clears `following`, and forgets lost leases. Call this before all keys are read and written again."""
         self.following = self._lost = False
 
     def check(self) -> None:
@@ -70,7 +70,7 @@ class Leases:
             self._note(lease, began + self._target.grant(lease, ttl_s))
 
     def renew(self, lease: int) -> None:
-        """Renews a copy. If it has ended, the next `grant` creates it again."""
+        """Renews a lease in the target. If it has expired, the next `grant` creates it again."""
         began = time.monotonic()
         if lease and (ttl_s := self._target.renew(lease)):
             self._note(lease, began + ttl_s)

@@ -40,7 +40,7 @@ class Replaced(StoreError):
 
 
 class Compacted(Interrupted):
-    """The history that is needed has been compacted."""
+    """The store has compacted a revision that a read or watch still needed."""
 
 
 class TooLarge(Refused):
@@ -107,7 +107,7 @@ class Store:
         return token
 
     def identify(self, start: bytes, end: bytes) -> int:
-        """Returns the cluster id. Raises StoreError if the endpoints span several clusters or refuse the range."""
+        """Returns the cluster id. Raises StoreError if the endpoints span several clusters or deny reading the keys."""
         self._readable = start
         found: dict[int, str] = {}
         usable = None
@@ -291,7 +291,8 @@ class Store:
     def _watch(self, start: bytes, end: bytes, revision: int) -> Iterator[list[mvcc_pb2.Event]]:
         create = watch_pb2.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
         stub = self._stub("stream_stream", "Watch/Watch", watch_pb2.WatchRequest)
-        # With `hasleader`, a member without a leader ends the stream, and the next endpoint is used.
+        # The metadata `hasleader` asks the server to end the stream if it has no leader. The watch then moves to the
+        # next endpoint.
         metadata = (("hasleader", "true"), *self._metadata())
         call = stub(iter([watch_pb2.WatchRequest(create_request=create)]), metadata=metadata)
         try:

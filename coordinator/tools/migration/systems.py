@@ -15,11 +15,11 @@ class StoreError(CoordinatorError):
 
 
 class Interrupted(StoreError):
-    """A connection or a part of history was lost. The migration recovers by reading both sides again."""
+    """A connection was lost, or changes were missed. The migration recovers by rereading source and target."""
 
 
 class Refused(StoreError):
-    """A side refuses a request. If the request wrote an item, the migration continues without that item."""
+    """The source or target refuses a request. If the request was to write an item, the migration skips that item."""
 
     def __init__(self, reason: str, needs: Mapping[str, int] | None = None) -> None:
         """`needs` maps each setting of the target that is too small to the smallest value that would suffice."""
@@ -54,7 +54,7 @@ class Step:
     loss: str = ""
     """A description of the data that the copy will lack; empty if the copy is complete."""
     expected: bool = False
-    """Whether this step deletes an item whose deletion in the source this run has observed.
+    """True for a deletion if this run saw the item being deleted in the source.
 
     Other deletions are based only on the item's absence from the source, so they may need the user's confirmation.
     """
@@ -77,13 +77,13 @@ def taken(target: str) -> Refused:
 
 
 def action_for(*, exists: bool, equal: bool) -> Action:
-    """Returns the action for an item of the source, by its state in the target."""
+    """Returns the action for a source item, given whether it exists in the target and is equal there."""
     return Action.COPY if not exists else Action.KEEP if equal else Action.CHANGE
 
 
 @dataclass
 class Survey:
-    """The result of reading both sides."""
+    """The steps that would make the target match the source, and other findings from reading both."""
 
     steps: list[Step] = field(default_factory=list)
     occupied: int = 0
@@ -156,8 +156,8 @@ class Systems(Protocol):
     def views(self) -> Iterator[View | Unseen]:
         """Reads both sides again, for the final comparison.
 
-        Items are not converted for copying, as they are in `survey`. So data that the conversion loses shows up as a
-        difference.
+        `survey` converts items to the form in which they are written, but this method returns them as read. So data
+        that the conversion loses shows up as a difference.
         """
         ...
 

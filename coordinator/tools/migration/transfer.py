@@ -28,13 +28,16 @@ from coordinator.tools.migration.systems import (
 ATTEMPTS_MAX = 10
 RETRY_S = 2.0
 DELETIONS_MAX = 100
-"""More unexpected deletions than this always need a confirmation; see `Step.expected`."""
+"""The user must always confirm more than this many unexpected deletions.
+
+A deletion in the target is *unexpected* if the source lacks the item, but this run did not see it being deleted there.
+"""
 DELETIONS_FEW = 10
 """More unexpected deletions than this need a confirmation if they would remove most of the target's items."""
 DIFFERENCES_MAX = 50
 """The maximum number of differences that are printed. Further differences are only counted."""
 SPARED_MAX = 5
-"""The maximum number of other clients' items that the final report lists by name."""
+"""How many items the final report names that were kept in the target because another client wrote them."""
 T = TypeVar("T")
 
 
@@ -104,7 +107,7 @@ class Transfer:
         """The reason why each skipped item was not copied, by item name."""
         self._needs: dict[str, int] = {}
         self._omissions: list[str] = []
-        """The reasons why the last complete survey may have missed items."""
+        """The reasons why the last survey (a full read of source and target) may have missed items."""
         self._lacking: dict[str, str] = {}
         """A warning for each kind of item that the first survey did not find in the source.
 
@@ -326,7 +329,7 @@ class Transfer:
 
     def _rehearse(self, survey: Survey) -> bool:
         result, obstacles = self._report.result, list(self._obstacles(survey))
-        # Lift the limit, so that the dry run also lists the deletions that would need a confirmation.
+        # Lift the limit on deletions, so that the dry run also lists the deletions that would need a confirmation.
         self._deletions_max = len(survey.steps)
         with self._report.progress(f"trying {self._systems.things}", len(survey.steps)) as advance:
             done = self._apply(survey, advance)

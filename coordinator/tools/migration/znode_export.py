@@ -23,7 +23,7 @@ OVERHEAD_BYTES = 64
 
 
 class Exporter:
-    """Implements `znodes.Writer`."""
+    """Writes znodes into a real ZooKeeper. Implements `znodes.Writer`."""
 
     lost: tuple[str, ...] = ("ctime", "mtime", "version", "aversion", "cversion")
     blind_spots = (
@@ -68,8 +68,8 @@ class Exporter:
             ephemeral = bool(wanted.stat.ephemeralOwner)
             send(partial(client.create_async, path, wanted.data, wanted.acl, ephemeral))
             return
-        # No request sets both data and ACL. If the new ACL removes readers, set it first, so that they never see the
-        # new data.
+        # No request sets both data and ACL. If the new ACL takes read access away from some users, set it first, so
+        # that those users never see the new data.
         readers = _readers(wanted)
         narrows = ANYONE_ID_UNSAFE not in readers and not _readers(found) <= readers
         if narrows:

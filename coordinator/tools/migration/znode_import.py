@@ -40,7 +40,7 @@ def _request(path: str, znode: Znode) -> Restore:
 
 
 class Restorer:
-    """Implements `znodes.Writer`."""
+    """Writes znodes into Coordinator. Implements `znodes.Writer`."""
 
     lost: tuple[str, ...] = ()
     blind_spots = "zxids, sessions, and whether a znode is a container or has a TTL, which ZooKeeper does not show"

@@ -87,14 +87,17 @@ class Writer(Protocol):
         ...
 
     def write(self, znodes: Sequence[tuple[str, Znode]]) -> Iterator[Refused | None]:
-        """Writes znodes, given parents first, and yields a refusal or None for each. Raises StoreError."""
+        """Writes znodes, and yields a refusal or None for each. Raises StoreError.
+
+        In `znodes`, parents must come before their children.
+        """
         ...
 
     def space(self) -> Space | None: ...
 
 
 class Trees:
-    """Implements `Systems`."""
+    """The znode trees of a migration's source and target. Implements `Systems`."""
 
     things = "znodes"
     revision = 0
@@ -196,7 +199,8 @@ class Trees:
         survey = self._plan(pairs)
         survey.occupied = sum(each is not None for _, _, each in pairs)
         if isinstance(found, Znode) and not found.data:
-            # An empty top znode in the target needs no --overwrite, unless the copy would replace a restrictive ACL.
+            # If the subtree's root exists in the target without data, it may be replaced without --overwrite, unless
+            # the copy would replace a restrictive ACL.
             survey.occupied -= found.acl in (OPEN_ACL_UNSAFE, getattr(wanted, "acl", None))
         survey.notes = list(self._notes([each for _, each, _ in pairs if isinstance(each, Znode)]))
         return survey

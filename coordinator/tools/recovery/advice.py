@@ -74,7 +74,7 @@ def about_damage(data_dir: Path, backup_dir: str = "") -> str:
 
 
 def about_fork(data_dir: Path) -> str:
-    """Returns the advice for a member that has stopped with HistoryForked."""
+    """Returns the advice for a member that has stopped because its log has diverged from the cluster's."""
     folder = shlex.quote(str(data_dir))
     return (
         "The cluster has two histories, as after a member was started from an old copy of its folder. "

@@ -102,12 +102,13 @@ def _missing_voters(settings: Settings, last: MemberSet) -> str:
 
 
 def _extra_members(settings: Settings, last: MemberSet) -> str:
-    """Describes the non-members in the setting `cluster`. Returns "" if it has none, or has them on purpose."""
+    """Returns a message if the setting `cluster` names nodes that are not members, unless that looks deliberate."""
     named = {each.name for each in settings.first_members}
     extra = sorted(named - {each.name for each in last.members})
     # Find out whether the extra names belong to removed members. The cluster stores only the ids of removed members,
     # and an id can be computed from a name only for founding members. If no id matches, the names may belong to members
-    # that joined later. Assume so if the cluster has removed at least that many members.
+    # that joined after the founding and were then removed. Assume so if the cluster has removed at least that many
+    # members.
     removed = [each for each in extra if member_id(settings.cluster_token, each) in last.removed]
     if not removed and len(extra) <= len(last.removed):
         removed = extra

@@ -46,8 +46,8 @@ REVISION_BUMP = click.option(
     show_default=True,
     help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that "
     "no revision is used twice. The new cluster's first leader also raises the revision, based on the current time. "
-    "If the data comes from a cluster that was itself restored, numbers up to 10^11 are ignored. A number of 10^14 "
-    "or more leads to revisions with 16 digits.",
+    "If the data comes from a cluster that was itself restored, this option has no effect unless it exceeds 10^11. A "
+    "number of 10^14 or more leads to revisions with 16 digits.",
 )
 
 
@@ -105,7 +105,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     --cluster, the members come from the setting `cluster`. The command then fails if the snapshot shows that this
     setting is out of date.
     """
-    # `serve` checks whether the node may listen on its addresses; this command does not listen.
+    # Skip the security check of the listening addresses. This command opens no port, and `serve` checks them later.
     flags["insecure"] = True
     if flags["cluster"]:
         # `join` and `cluster` exclude each other, and this node does not join.
@@ -163,8 +163,8 @@ def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning:
     """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
 
     Given several backups or folders of stopped members, the command compares them, and prints the recovery steps that
-    save the most data. It exits with 1 if something is damaged, or if the copies may have diverged and you must choose
-    among them.
+    save the most data. It exits with 1 if something is damaged, or if the given folders and backups may hold
+    conflicting writes and you must choose among them.
     """
     if planning or others:
         damage, plan = compare([Path(each) for each in (path, *others)])

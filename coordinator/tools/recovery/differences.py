@@ -1,4 +1,4 @@
-"""Describes the data that only one of several diverged histories has, for the operator who must choose one."""
+"""Describes how diverged copies of a cluster's data differ, for the operator who must choose which copy to keep."""
 
 from __future__ import annotations
 

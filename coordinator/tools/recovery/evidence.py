@@ -95,7 +95,7 @@ class Evidence:
 
 
 def conflict_of_logs(one: Remains, other: Remains) -> str:
-    """Like `Evidence.conflict`, but quick, as it loads no state."""
+    """Like `Evidence.conflict`, but faster: it compares only ids and Raft logs, and loads no keys or values."""
     both = f"{one.path} and {other.path}"
     if of_different_clusters(one, other):
         return f"{both} belong to different clusters"
@@ -122,7 +122,7 @@ def of_different_clusters(one: Remains, other: Remains) -> bool:
         return True
     if one.member_ids and other.member_ids and one.member_ids.isdisjoint(other.member_ids):
         return True
-    # Compare the cluster ids too: a cluster that is founded again with the same settings has the same cluster key and
+    # Compare the cluster ids too: a cluster that is founded again with the same settings has the same `cluster_key` and
     # member ids.
     return len({one.cluster_id, other.cluster_id} - {0}) > 1
 
@@ -161,7 +161,10 @@ def _share_leader(later: Remains, earlier: Remains) -> bool:
 
 
 def _share_time(later: Remains, state: Outline, earlier: Remains) -> bool:
-    """Returns whether an entry or change in `later` has the timestamp of the last committed entry of `earlier`."""
+    """Returns whether the timestamp of the last committed entry of `earlier` also occurs in `later`.
+
+    It may occur in the log of `later`, or in its history of key changes, which `state` summarises.
+    """
     last = earlier.last_committed.index
     heads = (s.head.time_ms for s in earlier.snapshots if s.intact and s.head and s.index == last)
     time_ms = decoded(earlier.entries[last])[0] if last in earlier.entries else next(heads, 0)

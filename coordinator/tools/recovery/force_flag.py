@@ -1,4 +1,4 @@
-"""Makes `serve --force-new-cluster` act only once on a machine, although the flag may stay in a unit file for years.
+"""Makes `serve --force-new-cluster` act only once on a machine, although the flag may stay in a systemd unit for years.
 
 Forcing a healthy member into a new cluster would split its cluster. So every start with the flag is recorded, and the
 flag has no effect once a record exists. The record is a file inside the data folder, because that folder may be a
@@ -62,7 +62,7 @@ def force_once(settings: Settings) -> None:
 
 
 def _why_left_over(settings: Settings, identity: Identity | None) -> str:
-    """Returns why the flag can't be meant for the folder's current data, or "" if the flag should take effect."""
+    """Returns why `--force-new-cluster` must be ignored at this start, or "" if the flag should take effect."""
     folder = Path(settings.data_dir)
     if identity is not None and identity.reborn == "forced":
         return "this data folder was already converted to a new cluster"

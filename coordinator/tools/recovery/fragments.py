@@ -1,9 +1,9 @@
 """Joins the readable beginning of a damaged snapshot with an earlier state, and reports what the result lacks.
 
-A snapshot contains the keys of one revision in ascending order, then the later changes, then the accounts and the
-archive. If the damage comes after the keys, the readable beginning has all keys as of some revision. Otherwise it has
-all keys up to the last readable key. If a key of the earlier state is missing from the readable range, that key has
-been deleted.
+A snapshot contains the keys of one revision in ascending order, then the later changes, then the accounts, and last the
+archived versions of documents and feature flags. If the damage comes after the keys, the readable beginning has all
+keys as of some revision. Otherwise it has all keys up to the last readable key. If a key of the earlier state is
+missing from the readable range, that key has been deleted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds out which data folders and backups belong together, and joins their logs."""
+"""Finds out which data folders and backups share one history of writes, and merges their Raft logs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from coordinator.tools.recovery.remains import Remains, newest_members
 
 
 def histories(copies: Iterable[Remains], evidence: Evidence) -> list[History]:
-    """Groups the copies that provably share a history, most recently written group first. Raises OSError.
+    """Groups the copies (data folders and backups) that provably share a history. Raises OSError.
+
+    The most recently written group comes first.
 
     If two histories have diverged, a copy that was made before they diverged is in both groups.
     """
@@ -52,7 +54,7 @@ class History:
     def __init__(self, copies: Sequence[Remains]) -> None:
         self.copies = sorted(copies, key=lambda each: each.position, reverse=True)
         self.tip = max(copies, key=lambda each: each.last_committed.index)
-        """The copy whose committed entries go furthest."""
+        """The data folder or backup with the highest committed log index."""
         self.folders = [each for each in self.copies if not each.is_backup]
         self.snapshots = [each for copy in self.copies for each in copy.snapshots]
         self.time_ms = max(each.time_ms for each in copies)

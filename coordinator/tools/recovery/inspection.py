@@ -41,7 +41,7 @@ class MemberReport(msgspec.Struct, frozen=True):
 
 
 class StateReport(msgspec.Struct, frozen=True):
-    """The state in a snapshot."""
+    """A summary of the cluster's data in a snapshot."""
 
     cluster_id: int
     revision: int
@@ -50,7 +50,7 @@ class StateReport(msgspec.Struct, frozen=True):
     session_count: int
     digest: str
     archive_size_bytes: int = 0
-    """The size of the archived earlier versions of documents and flags."""
+    """The size of the archived earlier versions of configuration documents and feature flags."""
     format: int = 0
 
 
@@ -116,7 +116,7 @@ class Report(msgspec.Struct, kw_only=True):
     path: str
     damage: list[Damage] = msgspec.field(default_factory=list)
     newer_format: list[str] = msgspec.field(default_factory=list)
-    """The parts that a later release has written. They are not damaged, but this program can't check them."""
+    """Messages about data in a later release's format. Such data is not damaged, but this program can't check it."""
     warnings: list[str] = msgspec.field(default_factory=list)
     identity: dict[str, Any] | None = None
     members: tuple[MemberReport, ...] = ()
@@ -130,7 +130,7 @@ class Report(msgspec.Struct, kw_only=True):
         return not self.damage and not self.newer_format
 
     def note(self, error: FatalError) -> None:
-        """Records why a part can't be read."""
+        """Adds an error from reading a file to `newer_format` or to `damage`."""
         if isinstance(error, NewerFormat):
             self.newer_format.append(str(error))
         elif isinstance(error, DamageError):

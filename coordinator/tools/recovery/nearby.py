@@ -18,7 +18,7 @@ from coordinator_common.diagnosis.recovery import compare_copies
 
 
 def newest_backups(copy: Remains, backup_dir: str) -> list[Remains]:
-    """Returns the scheduled backup of a copy's cluster that has the highest revision.
+    """Returns the backup in `backup_dir` with the highest revision, among those from the same cluster as `copy`.
 
     If that backup has diverged from the copy, the result also has the newest backup that has not.
     """
@@ -85,8 +85,8 @@ def _newer_writes(own: Remains, history: History) -> str:
         return ""
     kept = best_state(History([own])).machine.revision
     best = best_state(History([own, *newer]))
-    # Don't warn if the newer copies add no revision. But if log entries were lost, the revision may be too low, so warn
-    # in that case.
+    # Don't warn if the newer copies add no revision. But warn if some of their log entries are unreadable, because
+    # those entries may have added revisions.
     if best.machine.revision <= kept and not best.losses:
         return ""
     # Include `own` in the suggested command only if it is a backup. A data folder is about to be converted to the new

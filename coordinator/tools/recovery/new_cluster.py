@@ -55,7 +55,7 @@ class NewClusterMember:
 
     name: str
     cluster_key: int
-    """The number by which the members recognise each other."""
+    """A number that all members share. They compare it to check that a peer belongs to their cluster."""
     index: int
     """The last log entry of the old cluster that the state contains."""
     revision_before: int
@@ -86,8 +86,8 @@ def restore(
     cluster key. The cluster id, by which clients recognise a cluster, is chosen at random when the first leader is
     elected. So clients can distinguish two clusters that were restored from the same file.
 
-    `disk` replaces the files of the folder, for tests. Raises ConfigError if the folder is not empty or in use, or a
-    file can't be read or written; DamageError if the snapshot is damaged.
+    Tests may pass a `disk` to use instead of the real folder. Raises ConfigError if the folder is not empty or in use,
+    or a file can't be read or written; DamageError if the snapshot is damaged.
     """
     source = open_snapshot(file) if isinstance(file, Path) else file
     folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
@@ -107,7 +107,8 @@ def restore(
         identity = _identity(key, name, peers, "restored")
         description = Description(source.snapshot.index, source.snapshot.term, identity.member_set)
         term = source.snapshot.term
-        # Write the revocations first, so that an interrupted restore never leaves the data without them.
+        # Write the list of revoked certificates first. Otherwise an interrupted restore could leave a usable data
+        # folder whose node accepts those certificates.
         if revoked:
             replace_file(folder.disk, REVOKED_FILE, msgspec.json.encode(revoked))
         before = source.snapshot.description.member_set
@@ -143,7 +144,7 @@ def restore_as(
 
 
 def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
-    """Raises ConfigError if the restore would lower the revision from `LONG_REVISION_MIN` or more to below that."""
+    """Raises ConfigError if the replaced data has revisions of more than 14 digits, but the restored data does not."""
     if member.revision < LONG_REVISION_MIN <= snapshot_revision_in(replaced_dir):
         raise ConfigError(
             "this node's revisions have more than 14 digits, and this snapshot is from before that, so fencing tokens "
@@ -152,7 +153,7 @@ def check_revisions_grow(member: NewClusterMember, replaced_dir: Path) -> None:
 
 
 def cluster_key_in(data_dir: Path) -> int | None:
-    """Returns the cluster key of a data folder, or None if the folder has no member or can't be read."""
+    """Returns the cluster key of a data folder, or None if no node has initialised it or it can't be read."""
     try:
         identity = read_identity(data_dir)
     except (ConfigError, DamageError):
@@ -214,7 +215,8 @@ def force_new_cluster(
 def force_as(settings: Settings) -> NewClusterMember:
     """Like `force_new_cluster`, for the member that the settings name.
 
-    If the member has moved, it keeps its current address, even if the setting `cluster` still has the old address.
+    If the member's peer address has changed, it keeps the current address, even if the setting `cluster` still has the
+    old address.
     """
     data_dir, address = Path(settings.data_dir), settings.address_for_peers
     if (data := member_data(data_dir)) is not None:

@@ -14,11 +14,11 @@ from coordinator.state.model import KeyValue, Role, Stamp, User
 from coordinator.tools.recovery.remains import Remains
 
 Version = tuple[bytes, int, bytes | None, Stamp | None]
-"""The key, the revision, the value (None for a deletion) and the stamp of a change."""
+"""One change of a key: the key, the revision, the value (None for a deletion), and the time and author."""
 
 
 class Outline:
-    """The committed state of a copy, with a hash in place of each version of a key."""
+    """The committed state of a backup or data folder, with a hash in place of each version of a key."""
 
     def __init__(self, copy: Remains) -> None:
         """Raises OSError."""
@@ -27,7 +27,7 @@ class Outline:
         self.accounts, self.auth_revision = accounts_of(state), state.head.auth_revision
         self.restores = list(state.archive.gaps_within(Scope.RESTORE))
         self.times_ms = {state.head.time_ms}
-        """The timestamps of the last command and of all changes in the retained history."""
+        """The timestamps of the last applied log entry and of all key changes in the retained history."""
         self._versions = array("q")
         """Three numbers for each version: its hash, and the first and the last revision at which it was current."""
         with state.freeze() as frozen:

@@ -24,13 +24,13 @@ class Plan(msgspec.Struct):
     """A recovery plan, as sentences for the operator. Commands are enclosed in backticks."""
 
     copies: list[str] = msgspec.field(default_factory=list)
-    """A line for each copy, which says how far its log goes and which writes it lacks."""
+    """A line for each data folder or backup, which says how far its log goes and which writes it lacks."""
     notes: list[str] = msgspec.field(default_factory=list)
     losses: list[str] = msgspec.field(default_factory=list)
     """Descriptions of the data that the steps can't recover."""
     steps: list[str] = msgspec.field(default_factory=list)
     choices: list[str] = msgspec.field(default_factory=list)
-    """The alternatives that are offered instead of `steps` if the operator must choose among several histories."""
+    """The alternatives that are offered instead of `steps` if the operator must choose among diverged copies."""
 
 
 def plan(copies: Sequence[Remains]) -> Plan:
@@ -81,7 +81,7 @@ def plan(copies: Sequence[Remains]) -> Plan:
 
 
 def _choices(groups: list[History], evidence: Evidence) -> Iterator[str]:
-    """Yields one choice for each history, and one for each set of histories that might be merged."""
+    """Yields the operator's options: keep one group of copies with a shared history, or merge compatible groups."""
     latest = best_state(groups[0]).machine
     for history in groups:
         # Compare each history only with the latest history, so that at most two states are in memory.
@@ -174,8 +174,8 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         )
     }
     voters = [each for each in usable if each.voter]
-    # Prefer members with intact folders. A member that has lost the end of its journal may be unable to vote after its
-    # machine reboots.
+    # Prefer members with intact folders. A member whose log file has lost its last entries may be unable to vote after
+    # its machine reboots.
     voters.sort(
         key=lambda each: (not _has_all(usable[each], best), usable[each].condition != "intact")
     )

@@ -77,7 +77,7 @@ def in_use(path: Path) -> bool:
 
 
 def newest_members(snapshots: list[FoundSnapshot], entries: dict[int, Entry]) -> MemberSet | None:
-    """Returns the last member set in a log."""
+    """Returns the latest cluster membership recorded in these snapshots and log entries, or None."""
     found = {each.index: each.intact.description.member_set for each in snapshots if each.intact}
     for entry in entries.values():
         if entry.content[:1] == journal.MEMBERS:
@@ -95,7 +95,7 @@ def newest_state(snapshots: list[FoundSnapshot]) -> tuple[FoundSnapshot | None, 
 
 
 def decoded(entry: Entry) -> tuple[int, list[commands.DecodedProposal]]:
-    """Returns the time of an entry in milliseconds (0 if it has no time), and its proposals."""
+    """Returns the time of an entry in milliseconds (0 if it has no time), and the commands in it."""
     if entry.content[:1] in journal.APPLICATION_KINDS:
         with contextlib.suppress(*commands.UNREADABLE):
             return commands.decode_commands(entry.content[1:])
@@ -122,7 +122,7 @@ class Remains:
         """The term and index that the journal is known to have reached."""
         self.folder_id = 0
         self.met: dict[int, int] = {}
-        """The folder ids of the members that this member was ever connected to, by member id."""
+        """Maps the id of each peer that this member was ever connected to, to the id of that peer's data folder."""
         self.log_checksums: dict[int, Fingerprint] = {}
         """The fingerprints (term and checksum) of some committed entries, by index."""
         if self.is_backup:
@@ -245,14 +245,14 @@ class Remains:
     def may_have_led_alone(self, voters: frozenset[int]) -> bool:
         """Returns whether this folder's member may have become the only voter, in log entries that are now lost.
 
-        That is possible if the folder is not intact, and records that its member removed one of `voters`.
+        That is possible if the folder has lost data, but still has a record that one of `voters` was removed.
         """
         return bool(removed_partners_in(self._disk) & voters) and self.condition != "intact"
 
     def admits(self, candidate: int, position: tuple[int, int]) -> bool:
         """Returns whether this folder's member may vote for a candidate whose log ends at `position`.
 
-        The folder may be cut short, but must not be damaged. Raises OSError.
+        The folder's `condition` must be `intact` or `cut short`. Raises OSError.
         """
         assert self.identity is not None
         recovery = recover(ReadOnlyDisk(self._disk), owned=True)
@@ -298,7 +298,7 @@ class Remains:
         return FoundSnapshot(self.path / name, store, index, intact)
 
     def _read_journal(self) -> int:
-        """Replays all intact frames of the journal, and returns the number of the last frame."""
+        """Replays the journal's intact frames (batches of records), and returns the last frame's sequence number."""
         last = 0
         for name in sorted(name for name in self._disk.names() if name.startswith(PREFIX)):
             for frame, payload in SegmentReader(self._disk, name, None).intact_frames():

@@ -56,7 +56,7 @@ def report_lines(report: Report) -> Iterator[str]:
 
 
 def plan_lines(damage: list[Damage], plan: Plan) -> Iterator[str]:
-    """Yields the lines of a comparison of copies."""
+    """Yields the output of `inspect` when it compares data folders and backups: the damage and the recovery plan."""
     for label, texts in (
         ("damage", [each.what for each in damage]),
         ("copy", plan.copies),
@@ -104,7 +104,10 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
 
 
 def warnings(member: NewClusterMember) -> Iterator[str]:
-    """Yields warnings if the members have changed, or no first revision can be derived from this machine's clock."""
+    """Yields warnings if the new cluster's members differ from the old ones, or this machine's clock seems wrong.
+
+    The clock matters because the new cluster derives its first revision from the current time.
+    """
     yield from differences(member.members_before, member.members)
     if revision_by_clock(member.revision, time.time_ns() // 1000) is None:
         yield (

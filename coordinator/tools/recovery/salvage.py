@@ -232,7 +232,7 @@ def _replay(
 
 
 def _use_version(machine: StateMachine, version: int) -> None:
-    """Raises the state's format to `version` if necessary, because the entry that did so may be lost."""
+    """Upgrades the data format to at least `version`, because the log entry with that upgrade may be lost."""
     if version > machine.version:
         command = commands.encode_command(commands.UseVersion(version))
         machine.apply(commands.encode_bundle([commands.encode_proposal(0, 0, command)]))

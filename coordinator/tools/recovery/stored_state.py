@@ -21,7 +21,7 @@ from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
 
 
 def load_state(slices: Iterable[bytes]) -> StateMachine:
-    """Returns the state in a snapshot, given in slices. Raises DamageError."""
+    """Builds a state machine from the consecutive chunks of a snapshot's bytes. Raises DamageError."""
     machine = StateMachine()
     machine.restore(machine.prepare(slices))
     return machine
@@ -67,7 +67,7 @@ def _unreadable(path: Path, error: OSError) -> ConfigError:
 
 
 def recover(disk: Disk, *, owned: bool) -> Recovery:
-    """Reads a data folder as its member does. Raises DamageError or OSError."""
+    """Reads a data folder as a node does when it starts. Raises DamageError or OSError."""
     return Recovery(disk, MIB, folder_id_in(disk) if owned else 0, owned=owned)
 
 
@@ -119,7 +119,7 @@ class MemberData:
 
 
 def format_in(data_dir: Path) -> int:
-    """Returns the state format of a data folder, or 0 if it has no member. Raises ConfigError or DamageError."""
+    """Returns a data folder's format version, or 0 if it is uninitialised. Raises ConfigError or DamageError."""
     if (identity := read_identity(data_dir)) is None:
         return 0
     try:

@@ -52,7 +52,7 @@ class _Plan:
     """Whether the service was running before the change."""
     swaps: list[_Swap] = field(default_factory=list)
     restarts: bool = False
-    """Whether the service may have been stopped or started."""
+    """Whether this change stops or starts the service. It is recorded before that happens."""
     enables: bool = False
     final: bool = False
     """Whether `settle` must complete the change. If False, it undoes the change."""
@@ -132,7 +132,7 @@ class Change:
         _start(self._systemctl)
 
     def conclude(self, *, keep: bool) -> None:
-        """Decides whether the change is completed or undone."""
+        """Records in the plan whether `settle` must complete the change (`keep`) or undo it."""
         self._plan.final = keep
         self._note()
 
@@ -308,7 +308,7 @@ def _watched(folder: Path, lock: int) -> Iterator[None]:
 
 
 def command_of(*arguments: str) -> tuple[str, ...]:
-    """Returns the command of `systemctl` for the service."""
+    """Returns a `systemctl` command line with these arguments and, except for `daemon-reload`, the unit's name."""
     return "systemctl", *arguments, *(() if arguments == ("daemon-reload",) else (UNIT,))
 
 

@@ -98,7 +98,7 @@ def member_in(settings: Settings | None) -> Identity | None:
 
 
 def check_same_member(before: Settings | None, after: Settings) -> None:
-    """Refuses settings with which the node would leave its data behind, or could not use it."""
+    """Refuses new settings whose `data_dir` lacks the node's existing data, or that don't match the data there."""
     earlier, found = member_in(before), member_in(after)
     if found is not None:
         initial_cluster_of(found, after)
@@ -110,7 +110,10 @@ def check_same_member(before: Settings | None, after: Settings) -> None:
 
 
 def check_same_cluster(before: Settings, after: Settings) -> None:
-    """Refuses a new peer CA file if none of its CAs is related to a CA in the installed file."""
+    """Refuses a new peer CA file that seems to belong to another cluster.
+
+    One of its CAs must have the same key as an installed CA, or one of the two must have signed the other.
+    """
     earlier, now = (_read(each.peer_tls_ca_file) for each in (before, after))
     if earlier and now and not share_authority(earlier, now):
         raise ConfigError(
@@ -135,7 +138,7 @@ def _vouches(new: x509.Certificate, old: x509.Certificate) -> bool:
 
 
 def with_revocations(trusted: bytes, earlier: Iterable[str | Path]) -> bytes:
-    """Returns the content `trusted` of a CA file, with CRLs from the `earlier` files appended.
+    """Returns `trusted`, which is the content of a CA file, with CRLs from the `earlier` files appended.
 
     A CRL is appended if a CA in `trusted` has signed it, and it revokes a certificate that `trusted` does not revoke.
     """
@@ -158,7 +161,7 @@ def check_still_revoked(before: Settings, after: Settings) -> None:
 def check_revoked_in_files(settings: Settings) -> None:
     """Refuses a downgrade unless the CA files' CRLs list every certificate that the cluster has revoked.
 
-    Older releases know only CRLs, and would accept the other revoked certificates.
+    Older releases know only CRLs, and would accept a certificate that was revoked only with `coordctl cert revoke`.
     """
     serials = {id.partition("-")[0] for id in read_remembered(Path(settings.data_dir))}
     for file in filter(None, (getattr(settings, setting) for setting in AUTHORITIES)):

@@ -95,7 +95,7 @@ class Members:
     def check_restored_alike(self, present_id: int | None, new_id: int) -> None:
         """Raises ConfigError if the other nodes were restored from a different snapshot or with different settings.
 
-        Only nodes that are still waiting for this node to appear are considered.
+        A mismatch counts only if the other node lists this node as a voter that has not reported a client address yet.
 
         `present_id` and `new_id` are this member's ids before and after the restore. A restore derives member ids from
         its snapshot and settings, so different ids reveal a mismatch.
@@ -222,12 +222,12 @@ class Members:
 
 
 def takes_part(status: cluster_pb2.StatusResponse | None) -> bool:
-    """Returns whether a node knows a leader, and can acknowledge its entries."""
+    """Returns whether a node knows a leader, and is healthy enough to acknowledge the leader's log entries."""
     return status is not None and bool(status.leader_id) and status.trouble not in ABSENT
 
 
 def _host_in(certificate: Path) -> str | None:
-    """Returns a host that a certificate names."""
+    """Returns a host name or IP address for which a certificate is valid, or None."""
     for extension in x509.load_pem_x509_certificate(certificate.read_bytes()).extensions:
         if isinstance(names := extension.value, x509.SubjectAlternativeName):
             for name in names:

@@ -56,13 +56,14 @@ class Setup:
         self._folder, self._admin = folder, folder / ADMIN
         if not (self._admin / CONTEXT).is_file() or not self._nodes():
             raise ConfigError(f"{folder} is not a folder of `coordinator init`: name it with --dir")
-        # Settings that can't be edited are refused before the cluster is changed.
+        # Try a dummy edit of each settings file in memory, so that a file that can't be edited causes an error before
+        # the cluster is changed.
         for name in self._nodes():
             self._settings_with(name, (Member(name, "host:1"),))
         self._cluster = Endpoints(str(self._admin.absolute()), "bring back a majority first")
 
     def add(self, arguments: Sequence[str]) -> Iterator[str]:
-        """Adds a learner and a folder for each argument like HOST or NAME=HOST."""
+        """Adds a non-voting member (learner) for each HOST or NAME=HOST, and writes the folder to install there."""
         members = self._members()
         machines = self._machines(arguments, members)
         for machine in machines:
@@ -111,12 +112,13 @@ class Setup:
         yield from self.update(steps if steps[1:] else ())
 
     def update(self, first: Sequence[str] = (), skipped: Sequence[str] = ()) -> Iterator[str]:
-        """Writes the current members into all settings and contexts.
+        """Writes the current members into each node's settings file and the `coordctl` contexts (connection files).
 
         The lines in `first` are printed before the install commands. Nodes in `skipped` get no install command.
         """
         members, nodes = self._members(), self._nodes()
-        # Leave out learners without a folder. They are read replicas, and a restore would make them voters.
+        # Leave out learners without a folder. They are read replicas. If the setting `cluster` listed them, a restore
+        # would make them voters.
         cluster = tuple(
             Member(name, each.peer_address)
             for name, each in members.items()
@@ -160,7 +162,7 @@ class Setup:
             raise ConfigError(f"{file}: {error}") from None
 
     def _listed(self) -> list[Member]:
-        """Returns the members in the settings of all folders."""
+        """Returns every member that the setting `cluster` lists in any node's folder."""
         files = (self._folder / name / SETTINGS for name in self._nodes())
         return [each for file in files for each in cluster_in(read_file(file))]
 

@@ -19,7 +19,7 @@ def cluster_in(content: bytes) -> tuple[Member, ...]:
 
 
 def with_cluster(content: bytes, cluster: tuple[Member, ...]) -> bytes:
-    """Returns settings with these members in `cluster`."""
+    """Returns the content of a settings file, with its setting `cluster` changed to the given members."""
     if set(cluster_in(content)) == set(cluster):
         return content
     if _values(content).get("join") and not _values(content).get("rejoin"):

@@ -141,7 +141,10 @@ class Service:
         changed: Mapping[Path, bytes],
         before: Settings | None,
     ) -> Settings:
-        """Adds the changed files to `change`, and removes a renamed node's old key. Returns the new settings."""
+        """Adds the changed files to `change`, and returns the new settings.
+
+        If the node was renamed, the private key file for its old name is removed.
+        """
         account = _account()
         if before is None and self.settings_dir.is_dir():
             self.settings_dir.chmod(0o755)
@@ -158,7 +161,10 @@ class Service:
     def _prepare_data(
         self, change: Change, settings: Settings, *, rejoin: bool, force: bool
     ) -> list[str]:
-        """Creates the backup folder, and plans whether the node rejoins without data. Returns lines for the user."""
+        """Creates the backup folder, and returns messages for the user.
+
+        With `rejoin`, it also extends `change` so that the node joins its cluster with an empty data folder.
+        """
         # Create the backup folder only at the default path. A custom path may be missing because its disk is not
         # mounted yet.
         if settings.of(BackupSettings).backup_dir == BACKUP_DIR:
@@ -173,7 +179,10 @@ class Service:
     def _choose(
         self, files: Mapping[str, bytes], before: Settings | None, *, force: bool
     ) -> tuple[dict[Path, bytes], list[Path]]:
-        """Returns the content that each file will have, and the installed files that are kept although they differ."""
+        """Returns the content that each file will have, and a list of kept files.
+
+        A kept file is an installed file that differs from its counterpart in `files`, but is not replaced.
+        """
         trusted, unit = self.settings_dir / TRUSTED, self.units_dir / UNIT
         if not force and trusted.exists():
             keys = {file.name for file in self.settings_dir.glob("node-*.key")}
@@ -213,7 +222,7 @@ class Service:
         rejoin: bool,
         allow_outage: bool,
     ) -> None:
-        """Refuses files with which the node would not start, or not be the same member."""
+        """Refuses files with which the node would not start, or would lose its identity as a cluster member."""
         with checks.staged(_by_name(wanted), self.settings_dir) as (after, file):
             checks.check_certificates(after)
             python = programs.python_in(wanted[self.units_dir / UNIT].decode(errors="replace"))
@@ -276,7 +285,8 @@ class Service:
             restored.mkdir(mode=0o700)
             os.chown(restored, account.pw_uid, account.pw_gid)
             if not isinstance(snapshot, Path):
-                # Store the input inside the new data folder, so that undoing an interrupted change deletes it too.
+                # Store the snapshot from standard input inside the new data folder, so that undoing an interrupted
+                # change deletes it too.
                 received = Path(tempfile.mkdtemp(dir=restored), "standard input")
                 stack.callback(shutil.rmtree, received.parent)
                 with open(received, "wb") as copy:
@@ -330,7 +340,10 @@ class Service:
         return [*lines, f"deleted the unit, settings and certificates of {settings.name}"]
 
     def switch(self, python: Path, *, allow_outage: bool) -> list[str]:
-        """Restarts the node with the release installed for the interpreter `python`, with `hold_format` on."""
+        """Restarts the node with the release installed for the interpreter `python`.
+
+        The setting `hold_format` is turned on, so that the data stays readable by the previous release.
+        """
         _check_machine()
         with self._changing("switch the version") as change:
             settings, file = self._installed(), self.units_dir / UNIT
@@ -415,7 +428,10 @@ class Service:
 
 
 def _report_kept(kept: list[Path], *, has_effect: bool) -> list[str]:
-    """Returns a line for each file that is kept although it differs. Raises ConfigError if nothing else changes."""
+    """Returns a message for each installed file that was not replaced by its new version.
+
+    Raises ConfigError if there is such a file and the installation would change nothing.
+    """
     if kept and not has_effect:
         raise ConfigError(f"nothing was installed: {kept[0]} differs; --force replaces it")
     return [f"kept {file}, which differs; --force replaces it" for file in kept]
@@ -445,7 +461,10 @@ def _is_alone(settings: Settings) -> bool:
 
 
 def _prepare_restart(settings: Settings, *, allow_outage: bool) -> bool:
-    """Refuses a restart that would cost the majority. Returns whether the node must have a leader afterwards."""
+    """Refuses a restart that would leave the cluster without a majority.
+
+    Returns whether the caller should wait, after the restart, until the node knows a leader again.
+    """
     if allow_outage:
         return False
     members = Members(settings)
@@ -495,7 +514,7 @@ def _check_machine() -> None:
 
 
 def _program() -> str:
-    """Returns the command in the unit that runs this installation."""
+    """Returns the command for the unit's ExecStart that runs Coordinator with the current Python interpreter."""
     programs.check_visible(__file__)
     return programs.program_of(sys.executable)
 
@@ -536,7 +555,8 @@ def _run(*command: str, check: bool = True) -> bool:
             capture_output=True,
             text=True,
             errors="replace",
-            # Pass on the watcher's pipe, so that the watcher waits for this process too; see `change._watched`.
+            # Let the child inherit the pipe from `change._watched`. The process that cleans up after an interrupted
+            # change then waits for this child to exit too.
             close_fds=False,
         )
     if check and done.returncode:
