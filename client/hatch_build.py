@@ -1,4 +1,4 @@
-"""The build hook of both distributions: adds the files that an editable installation must not have."""
+"""The Hatch build hook of the server and client packages. It adds extra files to non-editable builds."""
 
 import runpy
 import tempfile
@@ -11,10 +11,10 @@ PACKAGE = Path(__file__).parent / "coordinator_common"
 
 
 class BuiltFiles(BuildHookInterface):
-    """Adds the files of `include-unless-editable` to a build, and the commit that `coordinator_common.commit` reads."""
+    """Adds the files listed in `include-unless-editable` to a build, and a file that records the Git commit."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Adds the files without writing to the checkout. A source that already records its commit keeps it."""
+        """Adds the files without writing to the source tree. An existing file that records the commit is kept."""
         self._folder = tempfile.TemporaryDirectory()
         if version == "editable":
             return

@@ -38,7 +38,7 @@ def open_channel(
     aio: bool = False,
     **named: Any,
 ) -> Any:
-    """Returns a channel that connects directly, whatever proxy the environment names.
+    """Returns a gRPC channel that ignores any HTTP proxy that is set in environment variables.
 
     The channel is unencrypted if `credentials` is None. With `aio`, it is a channel for asyncio. Further keyword
     arguments are passed to grpcio.

@@ -33,7 +33,8 @@ def for_reconnect(
 ) -> tuple[tuple[str, int | str], ...]:
     """Returns the options for a channel that replaces an earlier channel.
 
-    The new channel has `connect_s` for each attempt to connect, and tries the addresses of a host name in random order.
+    The new channel has a connection timeout of `connect_s` seconds, and tries the addresses of a host name in random
+    order.
     """
     changed: dict[str, int | str] = {
         "grpc.min_reconnect_backoff_ms": round(connect_s * 1000),

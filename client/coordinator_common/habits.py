@@ -1,6 +1,6 @@
 """Tells a user who types a command or flag of `etcdctl` or `consul` what to use in `coordctl` or `coordinator`.
 
-docs/reference/counterparts.md is generated from the table.
+docs/reference/counterparts.md is generated from `TABLE`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import click
 
 NONE = "none: "
-"""The start of the text of a table row whose command or flag has no counterpart."""
+"""In `TABLE`, advice begins with this prefix if Coordinator has no equivalent of the command or flag."""
 
 # fmt: off
 TABLE: dict[str, dict[str, str]] = {
@@ -173,7 +173,7 @@ TABLE: dict[str, dict[str, str]] = {
         "-namespace, -partition, -segment": "none: use key prefixes and roles to keep teams apart",
     },
 }
-"""For each foreign program, its commands and flags, each with the counterpart in Coordinator.
+"""Maps the commands and flags of each etcd or Consul program to their equivalents in Coordinator.
 
 An entry such as `put --lease` applies only to the command `put`. An entry such as `--rev` applies to all commands.
 """
@@ -181,7 +181,7 @@ An entry such as `put --lease` applies only to the command `put`. An entry such 
 
 
 class Habit(NamedTuple):
-    """One command or flag of the table."""
+    """An etcd or Consul command or flag from `TABLE`, with its equivalent in Coordinator."""
 
     program: str
     command: tuple[str, ...]

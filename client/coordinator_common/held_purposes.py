@@ -24,14 +24,14 @@ from coordinator_common.purposes import (
 )
 
 CONFIGURATION = b"/config/"
-"""The usual prefix of keys that programs only read. Only permissions below it are shown as `--config`."""
+"""The usual prefix of configuration keys. Only permissions below it are recognised as the `--config` preset."""
 
 Held = Mapping[Keys, str]
-"""The access of a role to each range of keys."""
+"""A role's permissions, as a map from each key range to the access that is granted (read, write or both)."""
 
 
 class Covered(NamedTuple):
-    """A purpose whose permissions a role holds completely."""
+    """A purpose (permission preset) for which a role has all the permissions."""
 
     purpose: Purpose
     name: str
@@ -39,10 +39,10 @@ class Covered(NamedTuple):
 
 
 def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
-    """Yields the purposes that the held permissions cover completely.
+    """Yields each purpose whose permissions are all included in `held`.
 
-    It also yields None for each permission that matches no purpose. This lets a node pause a long search and run other
-    tasks.
+    It also yields None for each permission that matches no purpose. At each None, the caller can pause a long search
+    and run other tasks.
     """
     left = dict(held)
     for purpose in PURPOSES:
@@ -72,7 +72,7 @@ def added_to(held: Held, parts: Held) -> dict[Keys, str]:
 
 
 def taken_away(before: str, after: str) -> str:
-    """Returns the access that is lost if a permission replaces another for the same keys.
+    """Returns the access (read or write) that a role loses if its access changes from `before` to `after`.
 
     Returns an empty string if none is lost.
     """
@@ -82,18 +82,18 @@ def taken_away(before: str, after: str) -> str:
 
 
 def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
-    """Returns the key ranges of a purpose that are the same whichever name it is granted for."""
+    """Returns the key ranges of a purpose that don't depend on its argument, such as the name of a service."""
     return {part.keys("", layout) for part in purpose.parts if part.shared and purpose.metavar}
 
 
 def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
     """Yields the key ranges to revoke when a purpose is taken from a role.
 
-    It skips ranges that the role lacks. `shared` are the ranges that don't depend on the name for which the purpose was
-    granted. They are skipped if the role still needs them for another purpose.
+    `held` are the role's permissions, and `parts` are the permissions that the purpose grants. Ranges that the role
+    lacks are skipped. So are ranges in `shared` (see `shared_keys`) that the role still needs for another purpose.
 
-    The role may have the remaining ranges, but each with a different access than the purpose grants. They were then
-    granted for another reason, so nothing is revoked.
+    Nothing is revoked if the role has some of the purpose's unshared ranges, but none with the access that the purpose
+    grants. Such permissions must have been granted separately.
 
     It also yields None now and then, which lets a node pause a long search and run other tasks.
     """

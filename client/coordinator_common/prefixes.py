@@ -1,4 +1,4 @@
-"""Converts a prefix to the range of keys that a request names, in Coordinator's API and in etcd's."""
+"""Converts a key prefix to a key range, as requests of Coordinator's API and etcd's API need it."""
 
 
 def prefix_end(prefix: bytes) -> bytes:

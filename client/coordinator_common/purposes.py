@@ -25,7 +25,7 @@ LAYOUT: Layout = {"zookeeper_prefix": "/zk", "consul_prefix": "/consul/"}
 
 
 class Keys(NamedTuple):
-    """One key, or all keys that begin with it."""
+    """The single key `key`, or, if `prefix` is true, all keys that begin with `key`."""
 
     key: bytes
     prefix: bool
@@ -68,10 +68,10 @@ class Purpose:
     help: str
     parts: tuple[Part, ...]
     in_keys: Callable[[str], str] = str
-    """Converts a name to the form that it has in keys. Raises InvalidArgument."""
+    """Converts the option's argument to the text that replaces `{name}` in key patterns. Raises InvalidArgument."""
 
     def grants(self, name: str, layout: Layout = LAYOUT) -> dict[Keys, str]:
-        """Returns the access to each range of keys. Raises InvalidArgument."""
+        """Returns the permissions that this preset grants for `name`, by key range. Raises InvalidArgument."""
         name, found = self.in_keys(name), dict[Keys, str]()
         for part in self.parts:
             keys = part.keys(name, layout)
@@ -102,12 +102,12 @@ def _parts(access: str, *patterns: str) -> tuple[Part, ...]:
 
 
 def _named(*roots: str) -> tuple[Part, ...]:
-    """Returns the permissions for the objects named NAME or NAME.*, if each is one key below one of `roots`."""
+    """Returns read-write permissions for the key `/ROOT/NAME` and the prefix `/ROOT/NAME.`, for each of `roots`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("", ".*")))
 
 
 def _folders(*roots: str) -> tuple[Part, ...]:
-    """Returns the permissions for the objects named NAME or NAME.*, if each is a folder below one of `roots`."""
+    """Returns read-write permissions for the prefixes `/ROOT/NAME/` and `/ROOT/NAME.`, for each of `roots`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("/*", ".*")))
 
 

@@ -38,7 +38,7 @@ QuotaT = TypeVar("QuotaT", PrefixQuota, UserQuota)
 
 
 def read_quota(value: bytes, kind: type[QuotaT]) -> QuotaT | None:
-    """Returns the quota in the value of a key, or None if it is not valid."""
+    """Parses a stored quota. Returns None if it is not valid."""
     if len(value) > VALUE_SIZE_BYTES_MAX:
         return None
     try:

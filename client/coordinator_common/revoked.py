@@ -1,4 +1,4 @@
-"""The keys of revoked certificates, and how a certificate is named in them. docs/reference/keys.md specifies both.
+"""Identifies certificates for the list of revocations in the key-value store (see docs/reference/keys.md).
 
 A certificate is identified by its serial number and its issuer, as in a revocation list. A hash of the whole
 certificate would not be safe. Anyone can turn a certificate's ECDSA signature into another valid signature, which
@@ -20,7 +20,7 @@ ID = re.compile(r"[0-9A-F]{1,64}(-[0-9a-f]{16})?")
 """A certificate's id: its serial number and a hash of its issuer. Without the hash, it matches every issuer."""
 REVOCATIONS_MAX = 10_000
 COPIES = "revoked"
-"""The name of the folder, beside a certificate and its key, that gets a copy of the certificate when it is revoked."""
+"""When a certificate is revoked, it is copied into a folder with this name, next to the certificate's file."""
 
 _SERIAL_NUMBER = re.compile("[0-9A-Fa-f]{1,40}")
 """A serial number in hexadecimal. It has at most 20 bytes (RFC 5280, section 4.1.2.2)."""

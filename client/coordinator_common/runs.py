@@ -37,9 +37,9 @@ This applies only to programs whose requests don't show whether they have restar
 STOPPING_STATUSES = ("draining", "critical")
 """The statuses that a program often has when it stops. If it kept one after a restart, it would never get calls."""
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
-"""The state of an instance whose program is shutting down. The note tells it apart from a drain that can end."""
+"""The state of an instance whose program is shutting down. The note distinguishes it from a temporary drain."""
 RESUMES = "resumes"
-"""The JSON field that stores a healthy status which an operator sets while the guard keeps the instance.
+"""If an operator sets a healthy status on a guarded instance, the status is stored in this JSON field.
 
 That status takes effect only when the run registers again.
 """
@@ -100,7 +100,7 @@ class Memory(NamedTuple):
 
     @property
     def removal(self) -> str:
-        """The cause with which the run's definition was deleted.
+        """The reason why the run's definition was deleted.
 
         It is empty if the definition still exists, or was overwritten.
         """
@@ -108,11 +108,11 @@ class Memory(NamedTuple):
 
     @property
     def was_replaced(self) -> bool:
-        """Whether another registration has had the id since the run last wrote its definition."""
+        """Whether another registration has used the instance id since the run last wrote its definition."""
         return any(not each.cause for each in self.later)
 
     def is_presumed_for(self, user: str, now_ms: int, *, deletes: bool = False) -> bool:
-        """Returns whether to treat a matching registration as this run, when it can't be told from a restart.
+        """Returns whether to assume that a registration comes from this run, and not from a restarted program.
 
         It counts as this run if the run's definition is still stored unchanged. It also counts if `user` wrote that
         definition, and the loss of its session removed it at most PRESUMED_MS_MAX ago.
@@ -183,7 +183,7 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
 
 
 def _state_set(value: bytes) -> InstanceState:
-    """Returns the state in the value of a state key.
+    """Parses the stored state of an instance.
 
     If an operator set a healthy status while the guard kept the instance (see `RESUMES`), the result has that status.
     """
@@ -318,7 +318,7 @@ def checks_kept(old: bytes, new: bytes) -> set[str]:
 def rank_of(definition: StoredValue) -> int:
     """Returns the *rank* of a definition: the revision at which its run first registered.
 
-    If several runs use the same id, the run with the highest rank is listed.
+    If several runs use the same id, the service catalog lists the run with the highest rank.
     """
     rank = (parse_object(definition.value) or {}).get("first_revision")
     written = definition.mod_revision

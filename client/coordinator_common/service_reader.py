@@ -22,7 +22,7 @@ ALIAS = "alias"
 
 
 class Stored(Protocol):
-    """Anything with the session and the revisions of a stored key: the key itself, or the instance that it defines."""
+    """Any object that has a stored key's session id and revisions, such as a key-value record or an `Instance`."""
 
     @property
     def session(self) -> int: ...
@@ -35,7 +35,7 @@ class Stored(Protocol):
 
 
 def parse_object(value: bytes) -> dict[str, Any] | None:
-    """Returns the JSON object in a value, as `json_object` does but faster, or None if there is none."""
+    """Parses `value` as a JSON object, or returns None if that fails. It is a faster form of `json_object`."""
     try:
         parsed = msgspec.json.decode(value)
     except (msgspec.DecodeError, ValueError, RecursionError):
@@ -69,9 +69,10 @@ def read_definition(
 ) -> tuple[str, str, Details]:
     """Returns the service name and the id with which an instance was registered, and the instance's details.
 
-    `service` and `id` are the portable forms from the key. `fields` are parsed from the value of `kv`, and
-    `definition_fault` must have accepted them. The field `full` has the original names, tags and metadata where they
-    differ from the portable forms. An invalid part of `full` is ignored, so that all releases list the same instances.
+    `service` and `id` come from the storage key, so they are in the portable form, which has a restricted character
+    set. `fields` are parsed from the value of `kv`, and `definition_fault` must have accepted them. The field `full`
+    has the original names, tags and metadata where they differ from the portable forms. An invalid part of `full` is
+    ignored, so that all releases list the same instances.
     """
     tags, metadata = fields.get("tags"), fields.get("metadata")
     if isinstance(full := fields.get("full"), dict):
@@ -156,7 +157,7 @@ class CheckResult(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse_state(value: bytes) -> InstanceState:
-    """Returns the state in the value of a state key."""
+    """Parses the stored JSON state of an instance or a health check."""
     fields = parse_object(value) or {}
     status, note = fields.get("state"), fields.get("note")
     return InstanceState(
@@ -167,14 +168,14 @@ def parse_state(value: bytes) -> InstanceState:
 
 
 class StoredValue(Stored, Protocol):
-    """A key with its value."""
+    """A `Stored` object that also has the key's value."""
 
     @property
     def value(self) -> bytes: ...
 
 
 def parse_result(kv: StoredValue) -> CheckResult:
-    """Returns the result in the key of a check."""
+    """Parses the stored result of a health check."""
     state = parse_state(kv.value)
     valid = state if state.status in rules.RESULTS else INVALID_RESULT
     return CheckResult(valid, kv.session, kv.mod_revision)

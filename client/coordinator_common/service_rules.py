@@ -29,7 +29,7 @@ SETTINGS = "settings"
 NODES = "consul-nodes"
 """The name of a special service. Each of its instances is the record of a machine, with its checks and metadata."""
 MACHINES = "/system/machines/"
-"""The prefix that decides who owns a machine. A user owns it if the user may write the key `<prefix><machine>`.
+"""The key prefix for permissions on machines. A user who may write `<prefix><machine>` owns that machine.
 
 `<machine>` is the machine's portable name. Only the permission matters: no such key is stored.
 """
@@ -46,7 +46,7 @@ FULL_ID_SIZE_MAX = 512
 
 
 def portable_service(name: str) -> str:
-    """Returns the name of a service as it is in keys and in DNS. Names with equal results mean the same service."""
+    """Converts a service name to its portable form. Names with the same portable form denote the same service."""
     if not name or SERVICE_PATTERN.fullmatch(name):
         return name
     lower = name.lower()
@@ -75,7 +75,7 @@ def prefix_fault(prefix: str) -> str | None:
 
 
 class Rated(Protocol):
-    """An instance that says whether it should get calls. The server's and the library's `Instance` both fit."""
+    """Any service instance with `healthy` and `spare` properties, such as the server's or the library's `Instance`."""
 
     @property
     def healthy(self) -> bool: ...
@@ -98,7 +98,7 @@ def usable(instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
 
 
 def portable_id(id: str) -> str:
-    """Returns the id of an instance as it is in keys. Different ids stay different."""
+    """Converts an instance id to its portable form. Different ids get different portable forms."""
     if is_id(id):
         return id
     plain = re.sub(r"[^A-Za-z0-9._-]", "-", id).strip(".-")
@@ -169,7 +169,7 @@ def _name_fault(value: object, size_max: int) -> str | None:
 
 
 def portable_id_fault(value: object) -> str | None:
-    """Returns what is wrong with the id in a key."""
+    """Returns what is wrong with a portable instance id."""
     if is_id(value):
         return None
     return (
@@ -285,7 +285,7 @@ def address_fault(value: object) -> str | None:
 
 
 def caller_fault(address: str) -> str | None:
-    """Returns why callers could not connect to an address."""
+    """Returns why other programs could not connect to an instance at this address, or None if it looks usable."""
     host = address.partition("%")[0]
     try:
         ip = ipaddress.ip_address(host)

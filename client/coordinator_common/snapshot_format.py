@@ -45,7 +45,7 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     It is empty if the author is unknown.
     """
     time_ms: int
-    """Milliseconds since 1970. Stamps never decrease, unless the time was set back; see `stamp_time.py`."""
+    """Milliseconds since 1970. Stamps never decrease, unless the cluster's clock was set back; see `stamp_time.py`."""
 
 
 class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -107,7 +107,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
-    """A version of a key with at least one detail: Consul's flags or lock index, or ZooKeeper's metadata.
+    """A `KeyValue` that also has Consul's flags or lock index, or ZooKeeper's metadata.
 
     It is a separate class so that other versions pay nothing for these fields, in memory or when encoded.
     """
@@ -131,7 +131,7 @@ class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The bookkeeping about the children of a znode."""
+    """The counters that ZooKeeper's API needs for the children of a znode."""
 
     key: bytes
     created: int
@@ -144,7 +144,7 @@ class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Section(enum.IntEnum):
-    """The kind of the records in a frame."""
+    """The type of the records in one frame (chunk) of a snapshot stream."""
 
     HEAD = 0
     SESSIONS = 1
@@ -211,7 +211,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def record_in(kv: KeyValue | Change) -> Record:
-    """Returns the session record stored in a key, or a default record if somebody has written something else there."""
+    """Parses the value of `kv` as a Consul session's record. Returns a default record if the value is invalid."""
     try:
         return msgspec.json.decode(kv.value or b"", type=Record)
     except (msgspec.MsgspecError, ValueError, RecursionError):

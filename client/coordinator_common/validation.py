@@ -74,7 +74,7 @@ _decode = json.JSONDecoder(parse_float=_finite, parse_constant=_refuse).decode
 
 
 def json_object(value: bytes) -> dict[str, Any] | None:
-    """Returns the JSON object in the value of a key, or None if the value is not a JSON object.
+    """Parses `value` as a JSON object. Returns None if it is anything else.
 
     A byte order mark is ignored. A lone surrogate, which JavaScript writes when it cuts an emoji in half, becomes
     U+FFFD. NaN and numbers beyond the range of floats are invalid, as they are in the server.
@@ -91,7 +91,10 @@ def json_object(value: bytes) -> dict[str, Any] | None:
 
 
 def name(value: str, kind: str) -> str:
-    """Returns a name that becomes a part of a key. `kind` says in the error message what is named, such as `lock`."""
+    """Validates and returns a name that will be used inside a key, such as the name of a lock.
+
+    `kind` is the word for the named object in the error message, such as `lock`.
+    """
     if not isinstance(value, str) or not NAME_PATTERN.fullmatch(value):
         raise InvalidArgument(
             f"{kind} name {shown(value)} is not 1 to 128 letters, digits, '.', '_', ':' and '-', "

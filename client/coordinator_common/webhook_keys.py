@@ -51,7 +51,7 @@ def definition_key(id: str) -> bytes:
 
 
 def parse_url(url: str) -> HttpTarget:
-    """Returns the target of a URL. Raises InvalidCheck."""
+    """Parses a webhook's URL into an `HttpTarget`. Raises InvalidCheck."""
     if not url.startswith(("http://", "https://")):
         raise InvalidCheck("url is neither http://… nor https://…")
     if len(url) > URL_SIZE_MAX:

@@ -48,7 +48,7 @@ class Certificate:
     """The certificate, followed by OpenSSL's trust settings if its PEM block has any."""
     serial: int
     id: str
-    """The certificate's serial number and a hash of its issuer, as in the keys of revoked certificates."""
+    """The certificate's serial number and a hash of its issuer. Revocations are stored under this id."""
     name: str
     """The most specific common name of the certificate's subject."""
     subject: Name
@@ -58,7 +58,7 @@ class Certificate:
     expires_s: float
     is_authority: bool
     purposes: tuple[Purpose, ...]
-    """The purposes that the certificate allows when it is the first of a chain."""
+    """The TLS roles (server, client) for which the certificate may be used as a leaf certificate."""
     purposes_as_issuer: tuple[Purpose, ...]
     key_id: bytes
     issuer_key_id: bytes
@@ -140,7 +140,7 @@ def parse_pem(content: bytes) -> list[Certificate]:
 
 
 def parse_name(der: bytes) -> Name:
-    """Reads a well-formed name in DER."""
+    """Parses a distinguished name (a subject or an issuer) from DER, which must be well-formed."""
     return _comparable(_attributes(_items(der)[0][1]))
 
 
@@ -151,7 +151,10 @@ def first_value(content: bytes) -> bytes:
 
 
 def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:
-    """Returns the purposes that a certificate allows as a leaf, and as an issuer. A missing extension allows all."""
+    """Returns the purposes that a certificate allows as a leaf, and as an issuer.
+
+    A key usage extension that is absent imposes no restriction.
+    """
     usage, extended = extensions.get(_KEY_USAGE), extensions.get(_EXTENDED_KEY_USAGE)
     bits = 0xFF if usage is None else int.from_bytes(_items(usage)[0][1][1:2])
     named = None if extended is None else [oid for _, oid in _inner(extended)]

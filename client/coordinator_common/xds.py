@@ -1,7 +1,7 @@
 """The client ids in xDS bootstrap files.
 
-An xDS client sends the id from its bootstrap file to the node. The id says how that file lists the servers. So a node
-whose data is stale can tell whether a client that it refuses has another server to try.
+An xDS client sends the id from its bootstrap file to the node. The id says how that file lists the servers. A node
+whose data is stale uses the id to tell whether the client could try another server if the node refused it.
 """
 
 ID_WITH_ONE_SERVER = "coordinator-client/one-server"

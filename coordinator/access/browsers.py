@@ -45,7 +45,7 @@ def page_token(node: Node) -> str:
 
 
 def check_page(node: Node, method: str, headers: Mapping[str, str]) -> None:
-    """Raises RequestError for a change that a page of another site may have asked for."""
+    """Raises RequestError if a browser sends a modifying request without the correct CSRF token."""
     if method in SAFE_METHODS or not ("Origin" in headers or "Sec-Fetch-Site" in headers):
         return
     given = headers.get(PAGE_TOKEN, "").encode(errors="surrogateescape")
@@ -101,7 +101,7 @@ def _name_in(host: str) -> str:
 
 
 def _is_private(name: str) -> bool:
-    """Returns whether a name or address can't be pointed at this node by an attacker."""
+    """Returns whether a host is safe from DNS rebinding, because it is an IP address or a local name."""
     if "." not in name or name.endswith(tuple(f".{domain}" for domain in _PRIVATE_DOMAINS)):
         # A name without a dot is either resolved within the local network, or is an IPv6 address.
         return True

@@ -21,19 +21,19 @@ ROOT = b"/channels/"
 
 
 def need_of(access: Access, channel: bytes) -> Need:
-    """Returns the access to keys that publishing (WRITE) or subscribing (READ) needs."""
+    """Returns the key permission that is needed to publish (WRITE) or subscribe (READ) to a channel."""
     key = ROOT + channel
     return Need(access, key, key + b"\0")
 
 
 def need_of_pattern(pattern: bytes) -> Need:
-    """Returns the access to keys that subscribing to a pattern needs."""
+    """Returns the key permission that is needed to subscribe to a channel pattern."""
     start = ROOT + literal_start(pattern)
     return Need(Access.READ, start, prefix_end(start))
 
 
 def visible(rights: Rights, reports: Mapping[int, ChannelReport]) -> dict[int, ChannelReport]:
-    """Returns the members' reports, with only the channels and patterns that the user may read."""
+    """Filters each member's report of active channels and patterns, keeping only those that the user may read."""
     if rights.root:
         return dict(reports)
     return {

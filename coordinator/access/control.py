@@ -64,7 +64,7 @@ class AccessControl:
     ) -> tuple[Service, ...]:
         """Returns gRPC services that dispatch each call to the services that `build` creates for the caller.
 
-        `translate` converts the refusals of the access layer, for a protocol that has errors of its own.
+        `translate` converts authentication and permission errors to the errors of another protocol, such as etcd's.
         `waits_while_stale` returns whether a call should wait, instead of failing at once, while this member's data may
         be out of date; see `Host.grpc`.
         """

@@ -9,7 +9,7 @@ from coordinator.state.view import bounds
 
 
 def explain(accounts: Accounts, name: str, asked: Permission) -> tuple[bool, str]:
-    """Returns whether a user has access to all the keys of a permission, and the reason."""
+    """Returns whether the user `name` has the access that `asked` describes, and a sentence that explains why."""
     user = accounts.user(name)
     if not accounts.enabled:
         return True, "authentication is off: every client may do everything"

@@ -33,7 +33,7 @@ def invalid_token() -> RequestError:
 
 
 def not_set_up() -> RequestError:
-    """Returns the error for clients on other machines while authentication is still off."""
+    """Returns the error for a remote client of a node that serves only local clients until authentication is on."""
     return RequestError(
         Status.FAILED_PRECONDITION,
         "NOT_SET_UP",

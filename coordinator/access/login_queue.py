@@ -55,7 +55,7 @@ class _Attempt:
 
 
 class LoginQueue:
-    """Runs one slow check at a time, and at most `logins_per_s_max` per second."""
+    """Runs one slow password check at a time, and at most `logins_per_s_max` per second."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -93,7 +93,7 @@ class LoginQueue:
             self._waiting.pop(attempt, None)
 
     def _refuse_one(self) -> None:
-        """Refuses the newest attempt of the source or user name that has the most waiting attempts."""
+        """Refuses the newest attempt of the client address or user name that has the most waiting attempts."""
         sources = Counter(each.source for each in self._waiting)
         names = Counter(each.name for each in self._waiting)
 
@@ -130,7 +130,8 @@ class LoginQueue:
     async def _check(self, attempt: _Attempt) -> bool:
         """Checks an attempt and sets its result.
 
-        Returns whether the check has used up the turn. If it has not, the method has not yielded to the event loop.
+        Returns False if `quick` supplied the result. In that case, the attempt does not count against the rate limit,
+        and the method has not yielded to the event loop.
         """
         found = None
         try:

@@ -98,7 +98,7 @@ class Logins:
         self._key = secrets.token_bytes(32)
         self._remembered: dict[bytes, _Login] = {}
         self._familiar: dict[tuple[str, str], float] = {}
-        """Maps each (name, source) that has logged in to the time until which it may not skip the queue."""
+        """Maps each (user name, client address) that has logged in to the time from which it may skip the queue."""
         self._verifier = tokens.TokenVerifier(node.clock.now_ms)
         self._nobody = ""
         """A dummy hash that is checked for unknown users, so that their logins take as long as other logins."""
@@ -122,8 +122,8 @@ class Logins:
     async def login(self, name: str, password: str, *, lasting: bool = False) -> str:
         """Checks a user's password, and returns a token. Raises RequestError.
 
-        If `lasting` is true, the token stands for the password and does not expire. Such a token must not be given to
-        the client.
+        If `lasting` is true, the token does not expire, and the server uses it in place of the password. Such a token
+        must not be given to the client.
         """
         with self._recorded(name):
             login = self._shortcut(name, password)
@@ -138,9 +138,9 @@ class Logins:
             return login.token if lasting else token
 
     async def login_with(self, name: str, proves: Callable[[User], bool]) -> str:
-        """Returns a non-expiring token for a client that proves its password in another way. Raises RequestError.
+        """Logs a user in if the callback `proves` accepts the client's credentials. Returns a non-expiring token.
 
-        `proves` is called on the event loop, so it must be quick.
+        `proves` is called on the event loop, so it must be quick. Raises RequestError if the login fails.
         """
 
         def recall() -> User | None:
@@ -155,7 +155,7 @@ class Logins:
             return self._issue(name, user.epoch, LASTING_MS)
 
     async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
-        """Runs `check`, which verifies another kind of login, in the same queue as passwords. Raises RequestError."""
+        """Runs `check`, which verifies other credentials, in the same queue as passwords. Raises RequestError."""
         return await self._queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:

@@ -30,7 +30,7 @@ class Opened:
         self._ends[item] = end
 
     def end(self) -> None:
-        """Ends all items."""
+        """Ends all of the connection's watches and subscriptions."""
         ends = list(self._ends.items())
         self._ends.clear()
         for item, end in ends:

@@ -1,9 +1,9 @@
 """Replaces a role's permissions, a user's roles or a token, without exposing a half-finished change.
 
-Normally a replacement is a single command in the log. Until an upgrade to REPLACEMENTS_VERSION is finalized, it takes
-several commands: first all that grant rights, then all that revoke rights. So a right that exists both before and after
-the replacement is never missing in between. A right that exists neither before nor after it is never granted in
-between.
+Normally a replacement is a single command in the log. While the cluster's data format is older than
+REPLACEMENTS_VERSION, it takes several commands: first all that grant rights, then all that revoke rights. So a right
+that exists both before and after the replacement is never missing in between. A right that exists neither before nor
+after it is never granted in between.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def steps_of(
 
 
 async def make(node: Node, change: c.Replacement) -> None:
-    """Applies a replacement, as one command if the cluster's format allows it. Raises RequestError."""
+    """Applies a replacement, as one command if the cluster's data format supports that. Raises RequestError."""
     if node.state.version >= REPLACEMENTS_VERSION:
         await change_accounts(node, change, node.timing.deadline())
     elif isinstance(change, c.ReplaceToken):

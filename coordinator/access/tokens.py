@@ -55,7 +55,7 @@ def issue(
 
 
 def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
-    """Returns a ticket: a credential for use in a URL, which only lets its holder learn that something changed.
+    """Returns a ticket: a limited credential for use in a URL, which only allows receiving change notifications.
 
     Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers.
     """
@@ -121,7 +121,7 @@ def api_token_with(accounts: Accounts, secret: str, now_ms: int) -> tuple[str, A
 
 
 class TokenVerifier:
-    """Finds the users of tokens."""
+    """Verifies login tokens and API tokens, and returns the user to whom each belongs."""
 
     def __init__(self, now_ms: Callable[[], int] = _machine_ms) -> None:
         """`now_ms` returns the milliseconds since 1970. A node passes the cluster's clock."""

@@ -33,7 +33,7 @@ def keys_of(service: str) -> Selector:
 
 
 def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
-    """Yields the names of the services whose keys may all be in the key range `part`. `names` must be sorted."""
+    """Yields each service in the sorted `names` whose keys might lie in the range `part`. The caller must check."""
     low = part.key[len(ROOT) :].decode("latin-1")
     end = len(names)
     if part.end is not None and part.end.startswith(ROOT):
@@ -48,7 +48,7 @@ def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
 
 
 class UserCatalogs:
-    """Makes a view of the catalog for each user, and ends subscriptions to what a user may not see any more."""
+    """Makes a view of the catalog for each user, and ends subscriptions whose user has lost access to the service."""
 
     def __init__(self, node: Node, catalog: Catalog, subscribers: Subscribers) -> None:
         self.catalog = catalog
@@ -63,7 +63,7 @@ class UserCatalogs:
         return UserCatalog(self, user)
 
     def added(self, subscription: Subscription, catalog: UserCatalog, user: str) -> None:
-        """Records a subscription. Only the members themselves and clients of `Registry` create subscriptions."""
+        """Records a subscription to a service. It comes from a cluster member or from the gRPC `Registry` API."""
         self._subscriptions[subscription] = catalog, user
         if user != SYSTEM:
             use = self._uses[subscription] = Use(subscription.service, user, CLIENT.get(), "grpc")
@@ -127,7 +127,7 @@ class UserCatalog:
         return registered if registered != name and self.shows(name) else name
 
     def dead(self) -> dict[str, Death]:
-        """Returns the dead services that the user may see, starting with the most recent death."""
+        """Returns the entries of `Catalog.dead` for the services that the user may see, the most recent first."""
         deaths = self._catalog.dead().all()
         if self.shows(EVERY):
             return deaths

@@ -148,11 +148,11 @@ def _always_on() -> RequestError:
 
 
 def _needs_root(put: Put) -> bool:
-    # Three kinds of put need the role root. A certificate's revocation can't be undone, and could lock out root and the
-    # members. An entry under `REGISTRIES` makes the catalog publish keys, which may belong to other users. A webhook's
-    # key that is attached to a session could be used to forge the webhook's owner. When a session ends, its keys may be
-    # rewritten with the cluster itself as their author. If a webhook has that author, the owner named in its value is
-    # trusted.
+    # Three kinds of put need the role root. (1) Revoking a certificate, because that can't be undone, and could lock
+    # out root and the members. (2) Writing under `REGISTRIES`, because such an entry tells the service catalog to
+    # publish other keys as instances, and these keys may belong to other users. (3) Attaching a webhook's key to a
+    # session, because that could be used to forge the webhook's owner. When a session ends, its keys may be rewritten
+    # with the cluster itself as their author. If a webhook has that author, the owner named in its value is trusted.
     return put.key.startswith(
         (REVOKED, REGISTRIES, WEBHOOKS) if put.session else (REVOKED, REGISTRIES)
     )
@@ -230,7 +230,7 @@ class UserNode:
             raise self.refusal(missing)
 
     def require_some(self, access: Access, selector: Selector) -> tuple[Selector, ...]:
-        """Returns the parts of a selection to which the user has this access. Raises RequestError if there are none."""
+        """Returns the parts of a key range to which the user has this access. Raises RequestError if there are none."""
         parts = self.rights.within(access, selector)
         if not parts:
             raise self.refusal(Need(access, *bounds(selector)))
@@ -293,7 +293,7 @@ class UserNode:
         )
 
     def require_user(self) -> None:
-        """Raises RequestError if authentication is on and the caller is not one of the users."""
+        """Raises RequestError if authentication is on and the caller is not an existing user."""
         if not self.rights.root and self._node.state.accounts.user(self._user) is None:
             raise self.refusal(None)
 
@@ -492,7 +492,7 @@ class UserNode:
 
     @property
     def watch_pool(self) -> Pool:
-        """The pool that limits watches, for gateways that serve many clients' watches from one stream.
+        """The `Pool` that limits the number of watches. It is exposed for gateways that share a stream among clients.
 
         Such gateways count their clients' watches in the pool themselves.
         """

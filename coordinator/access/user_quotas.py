@@ -87,7 +87,7 @@ class UserQuotas:
         return found
 
     async def usage(self) -> AsyncIterator[Usage]:
-        """Yields the user's own usage. For the role root, it yields every user's usage, largest space first.
+        """Yields the user's own usage. For the role root, yields every user's usage, by descending storage size.
 
         The method yields to the event loop between users, so the rows of a long report are not all from the same
         moment.

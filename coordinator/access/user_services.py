@@ -102,7 +102,7 @@ class PerUser(Generic[MadeT]):
 
 
 class UserServices:
-    """One set of services for each user."""
+    """Keeps separate gRPC service objects for each user, and routes each call to its user's objects."""
 
     def __init__(
         self,
@@ -151,9 +151,10 @@ class UserServices:
         return self._translate(error if final else retryable_if_stale(error, self._freshness), call)
 
     def _with_stale_refusals(self, name: _Name, caller: Call) -> SplitMethod:
-        """Returns the method for one call on a member that may be stale.
+        """Returns the handler for one call while this member's data may be out of date.
 
-        The method turns a refusal into a `StaleRefusal`, unless the request asks for this member's own state.
+        The handler turns an authentication or permission error into a retryable `StaleRefusal`, unless the request asks
+        for this member's own state.
         """
         method: SplitMethod | None = None
         asked = None

@@ -32,7 +32,7 @@ A single timer for the expiry could fire too late, because the wall clock may be
 
 
 class _OpenStream:
-    """A stream, and how to end it."""
+    """An open stream, with its user and the callback that ends it."""
 
     __slots__ = ("call", "end", "exists", "identify", "timer", "user")
 

@@ -36,7 +36,7 @@ ITEMS_MAX = 10_000
 SERVICES_MAX = 10
 """The maximum number of services that are listed as provided by one subscriber."""
 SESSION_KEYS_MAX = 1_000
-"""The maximum number of keys that a subscriber's session may have to be searched for registered services."""
+"""A subscriber's session is only searched for service registrations if it owns at most this many keys."""
 SORTED_AT_ONCE = 1_000
 
 NOT_SEEN = (
@@ -164,7 +164,7 @@ class Dependency(Struct, kw_only=True, gc=False):
 
 
 class Dependencies(Struct, kw_only=True):
-    """The edges of the graph of services, in ascending order."""
+    """The sorted edges of the dependency graph, which shows which services use which other services."""
 
     dependencies: Annotated[
         list[Dependency], Meta(description="The first 10,000 edges of the graph.")
@@ -181,7 +181,7 @@ class _Own(NamedTuple):
 
 
 class UserSubscribers:
-    """Answers one request of a user. The methods raise RequestError."""
+    """Serves one user's request for subscribers or service dependencies. The methods raise RequestError."""
 
     def __init__(self, user: UserNode, catalog: UserCatalog) -> None:
         self._user = user
@@ -222,7 +222,10 @@ class UserSubscribers:
         )
 
     async def dependencies(self, deadline: float) -> Dependencies:
-        """Returns the edges that lead to the services that the user operates, or from the user's own programs."""
+        """Returns the part of the service dependency graph that the user may see.
+
+        An edge is included if it ends at a service that the user operates, or starts at one of the user's programs.
+        """
 
         def require() -> None:
             self._user.require_user()

@@ -60,7 +60,7 @@ _ATTRIBUTES: dict[str, Callable[[Assigned], str]] = {
 
 
 def evaluate(text: str, assigned: Sequence[Assigned], private: Callable[[], str]) -> str:
-    """Returns a setting with its templates replaced. Raises ConfigError.
+    """Returns `text` with each `{{ … }}` template replaced by its result. Raises ConfigError.
 
     `private` is a function that supplies the result of `GetPrivateIP` on a host without a private address.
     """

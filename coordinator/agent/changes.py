@@ -46,7 +46,7 @@ class Changes:
     ) -> web.Response:
         """Applies a change to the host's services and checks, if the caller has the permission.
 
-        The caller needs write access to each of `ids`, and to every existing service that the change affects.
+        The caller needs write access to each service in `ids`, and to every existing service that the change affects.
         """
 
         async def approve(new: Registry) -> None:

@@ -1,4 +1,4 @@
-"""Runs the checks of the host, and keeps their results."""
+"""Runs the health checks of the agent's host, and holds their latest results."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ CLOCK_STEP_S_MAX = 1.0
 A time in the future means that the system's clock was set back, so the age of the results is unknown.
 """
 ALIAS_WAIT_S = 30.0
-"""The wait time of the blocking queries with which an alias check follows another host.
+"""The wait time of the blocking queries with which an alias check watches the health of another host.
 
 A blocking query keeps waiting when its token loses a permission. The alias check may therefore take this long to notice
 the loss.
@@ -60,7 +60,7 @@ class _RemoteCheck(msgspec.Struct):
 
 
 class Running:
-    """A check with its result."""
+    """The runtime state of one health check: its latest result, its task and its timers."""
 
     def __init__(self, check: LocalCheck, subject: tuple[object, ...]) -> None:
         self.check, self.subject = check, subject
@@ -69,7 +69,7 @@ class Running:
         given = {n: v for n, v in msgspec.structs.asdict(check.definition).items() if v}
         basis = (TTL, check.service_id) if self.type == TTL else (subject, given)
         self.basis = hashlib.sha256(msgspec.json.encode(basis, enc_hook=int)).hexdigest()
-        """A digest of what the check examines. A saved result is only restored if it has the same digest.
+        """A hash that identifies the check's target. A saved result is only restored if its hash is the same.
 
         The check's definition is not saved with the result, because it may contain secrets.
         """
@@ -89,7 +89,10 @@ class Running:
         self.publication: asyncio.TimerHandle | None = None
 
     def inherit(self, result: InstanceState, expires_at: float) -> None:
-        """Adopts the result from before a restart or a change of the check. The result expires at `expires_at`."""
+        """Takes over the result that the check had before it was redefined or the agent restarted.
+
+        The result expires at `expires_at`.
+        """
         self.result = self.published = result
         self.counter = ResultCounter.of(self.plan, result, self.initial.status)
         self.expires_at = expires_at
@@ -105,7 +108,7 @@ class Running:
 
 
 class Checks:
-    """The running checks."""
+    """Starts, stops and tracks all health checks of the host."""
 
     def __init__(
         self,
@@ -273,8 +276,8 @@ class Checks:
             self._changed()
 
     async def _repeat(self, running: Running) -> None:
-        # Script checks get no extra runs while their service starts, because a script may be expensive or have side
-        # effects.
+        # Checks normally get extra runs while their service starts. Script checks don't, because a script may be
+        # expensive or have side effects.
         probed = running.check.service_id != HOST and running.type != SCRIPT
         startup = StartupProbes(self._loop.time()) if probed else StartupProbes()
         await asyncio.sleep(random.uniform(0, FIRST_RUN_S))
@@ -333,10 +336,10 @@ class Checks:
                     self.report(alias, _mirrored(found or ["critical"]))
 
     async def _mirror_presence(self, alias: Running, of_node: InstanceState) -> None:
-        """Updates an alias whose target service shows no checks, by watching whether the catalog lists the service.
+        """Updates an alias check by watching whether its target service is in the catalog.
 
-        The health endpoint can't distinguish a service without checks from a service that is gone or hidden from the
-        token.
+        This is needed if the health endpoint returns no checks for the service. That endpoint can't distinguish a
+        service without checks from a service that is gone or hidden from the token.
         """
         async for reply in self._follow_node(alias, "catalog"):
             if reply.status != 403:

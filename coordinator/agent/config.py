@@ -146,7 +146,7 @@ class Options(Certificates):
 
     @property
     def tokens(self) -> dict[str, str]:
-        """The configured tokens by kind. A kind is the token's name in `acl.tokens` in current Consul versions."""
+        """The configured ACL tokens, keyed by their names in Consul's `acl.tokens`, such as `default` or `dns`."""
         given = self.acl.tokens
         return {
             "default": given.default or self.acl_token,
@@ -220,7 +220,7 @@ RELOADED = (
     "leave_on_terminate",
     "skip_leave_on_interrupt",
 )
-"""The options that a reload applies."""
+"""The options whose changes take effect when the configuration is reloaded, without a restart."""
 
 
 @dataclass(frozen=True)
@@ -234,7 +234,7 @@ class Config:
     """The names of the settings that have no effect."""
 
     def missing_programs(self) -> list[str]:
-        """Returns the programs of script checks and watches that can't be run now."""
+        """Returns the executables that script checks and watches need, but that are missing or not executable."""
         commands = [check.command for check in self.registry.checks.values()]
         commands += [watch.args for watch in self.watches]
         return sorted({each[0] for each in commands if each and not shutil.which(each[0])})
@@ -295,7 +295,7 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
 
 
 def _given(block: dict[str, Any]) -> dict[str, Any]:
-    """Returns the fields that have a value, with names in lower case. An empty list may stand for an omitted block."""
+    """Returns a configuration block with its field names in lower case, and without nulls and empty lists."""
     return {name.lower(): value for name, value in block.items() if value not in (None, [])}
 
 

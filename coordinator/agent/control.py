@@ -74,7 +74,7 @@ def _rank(level: str) -> int:
 
 
 class Control:
-    """Serves the endpoints to callers who may control the agent or read its log."""
+    """Serves the endpoints that control the agent or stream its log, after checking the caller's permissions."""
 
     def __init__(
         self, host: AgentHost, rights: Rights, monitors: Monitors, stop: Callable[[], None]

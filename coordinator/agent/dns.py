@@ -146,7 +146,7 @@ class Answers(Forwarder):
     async def _look_up(
         self, query: Query, packet: bytes, stream: bool, own: Labels
     ) -> bytes | None:
-        """Returns the answer of a node, and remembers it."""
+        """Asks a cluster node to answer the DNS query, and caches the answer."""
         wishes, clock = self._wishes(query, stream, own), asyncio.get_running_loop().time
         parameters = [*(staleness(self._age_s_max) or ["consistent"]), *["tcp"] * stream]
         parameters += (f"{name}={value}" for name, value in wishes.items())
@@ -198,7 +198,7 @@ class Answers(Forwarder):
         return None if found is None else found[0]
 
     def _rewritten(self, last: bytes, query: Query, stream: bool) -> bytes:
-        """Returns a remembered answer with the flags, the options and the size that this query asks for."""
+        """Adapts the cached answer `last` to the header flags, EDNS options and size limit of `query`."""
         answer, limit = read_answer(query, last), self._config.udp_answer_limit
         if not (stream or query.edns) and 0 < limit < len(answer.records):
             start = random.randint(0, len(answer.records) - limit)

@@ -41,7 +41,7 @@ class DnsConfig(Document):
 
     @property
     def age_s_max(self) -> float:
-        """How old an answer may be."""
+        """The maximum age, in seconds, of the data in a DNS answer."""
         return (max(self.max_stale.seconds, 0) or math.inf) if self.allow_stale else 0
 
     def parameters(self, query: Query, name: Labels, *, stream: bool) -> dict[str, int]:

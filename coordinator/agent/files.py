@@ -87,7 +87,7 @@ def _read(path: Path, form: str | None) -> Source:
 
 
 def parse(name: str, content: bytes, *, hcl: bool) -> Source:
-    """Returns the content of a file. Raises ConfigError."""
+    """Parses the content of a JSON or HCL configuration file. Raises ConfigError."""
     try:
         text = decode(content)
         value = _read_hcl(text) if hcl else read_json(text) if text.strip() else {}
@@ -117,7 +117,7 @@ def _read_hcl(text: str) -> Any:
 
 
 def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str, Any]:
-    """Converts equivalent notations to one form.
+    """Normalises a configuration block, so that different ways of writing a setting give the same result.
 
     Consul accepts a single block in place of a list of blocks, and 80.0 in place of 80.
     """

@@ -28,7 +28,7 @@ class SavedResult(msgspec.Struct, frozen=True):
     status: str
     note: str = ""
     basis: str | None = None
-    """A digest of what the check examined; see `Running.basis`."""
+    """A hash that identifies the check's target; see `Running.basis`."""
     expires_at: float | None = None
     """The result's deadline in Unix time, if it has one."""
     ttl_s: float = 0.0
@@ -76,7 +76,7 @@ class Folder:
         private.replace(self._registry, msgspec.json.encode(registry, enc_hook=int))
 
     def tokens(self) -> dict[str, str]:
-        """Returns the token of each kind that was set through the API. Raises ConfigError."""
+        """Returns the ACL tokens that were set through the API, by kind (such as `default`). Raises ConfigError."""
         try:
             return msgspec.json.decode(self._tokens.read_bytes(), type=dict[str, str])
         except FileNotFoundError:
@@ -87,12 +87,12 @@ class Folder:
             ) from None
 
     def save_token(self, kind: str, token: str) -> None:
-        """Saves the token of a kind, or deletes it if `token` is empty. Raises ConfigError or OSError."""
+        """Saves an ACL token under the name `kind`. An empty `token` deletes it. Raises ConfigError or OSError."""
         tokens = {name: each for name, each in (self.tokens() | {kind: token}).items() if each}
         private.replace(self._tokens, msgspec.json.encode(tokens))
 
     def authentication_was_off(self) -> bool:
-        """Returns whether the cluster had authentication off when the agent last heard from it.
+        """Returns whether the cluster's authentication was disabled when the agent last heard from it.
 
         Returns False if the folder is read-only. Authentication may have been turned on since, and the agent could not
         have recorded that.
@@ -100,7 +100,10 @@ class Folder:
         return self._authentication_off.exists() and os.access(self._path, os.W_OK)
 
     def save_authentication(self, *, off: bool) -> None:
-        """Records for the agent's next start whether the cluster has authentication off. Raises OSError."""
+        """Creates a marker file if the cluster's authentication is disabled, and otherwise deletes the file.
+
+        The agent looks for the file at its next start. Raises OSError.
+        """
         if off:
             private.replace(self._authentication_off, b"")
         else:

@@ -1,6 +1,7 @@
-"""The host that an agent manages: applies each change to the agent's registry, checks and data folder.
+"""Manages the services and health checks of the agent's host.
 
-The changes also go to the cluster's catalog.
+Each change is applied to the registry (the agent's local list of services and checks), the running checks, the data
+folder and the cluster's catalog.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class AgentHost:
         self._load = load
         self._folder = folder
         self.authentication_was_off = folder.authentication_was_off()
-        """Whether the cluster had authentication off when it last replied, even if that was before a restart."""
+        """Whether authentication was disabled in the cluster's last reply. The value survives agent restarts."""
         self._saved_authentication_off: bool | None = None
         """The value of `authentication_was_off` in the data folder.
 
@@ -68,7 +69,7 @@ class AgentHost:
         """
         self._save_error_is_logged = False
         self.tokens = self._tokens_of(config)
-        """The agent's current tokens by kind; see `Options.tokens`."""
+        """The agent's current ACL tokens by kind, such as `default` or `dns`; see `Options.tokens`."""
         self._ignored = config.ignored
         self._watches: dict[bytes, asyncio.Task[None]] = {}
         self._events = Events(identity.name, lambda: self.registry, lambda: self.sync.began)
@@ -125,7 +126,7 @@ class AgentHost:
                 self.sync.wake()
 
     async def _write(self, new: Registry, id: str, caller: str) -> None:
-        """Writes a changed service, or the host, to the catalog.
+        """Writes the service `id` to the cluster's catalog, or the host's own record if `id` is `HOST`.
 
         A service is normally written with its stored token, which may no longer be valid. An authorized caller must
         still be able to change the service, so a refused write is retried with the caller's token, `caller`. If only
@@ -187,7 +188,10 @@ class AgentHost:
         return {kind: kept.get(kind) or token for kind, token in config.options.tokens.items()}
 
     async def set_token(self, kind: str, token: str) -> None:
-        """Replaces a token. Without `enable_token_persistence`, the next reload reverts it. Raises ConsulError."""
+        """Replaces one of the agent's ACL tokens. Raises ConsulError.
+
+        Without `enable_token_persistence`, the next reload of the configuration undoes the change.
+        """
         async with self.sync.lock:
             if self.options.acl.enable_token_persistence:
                 try:

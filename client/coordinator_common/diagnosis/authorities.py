@@ -22,7 +22,7 @@ def reports_trust(vitals: Vitals) -> bool:
 
 
 def trusted(vitals: Vitals, setting: str) -> tuple[str, ...]:
-    """Returns the CAs in the file that a member's setting names, the oldest first."""
+    """Returns the CAs in the member's CA file, the oldest first. `setting` is the setting that names the file."""
     file = files_of(vitals).get(setting)
     return () if file is None else file.authorities
 

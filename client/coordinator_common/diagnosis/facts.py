@@ -1,4 +1,4 @@
-"""The facts that are collected when a cluster is examined, in which `rules.py` looks for problems.
+"""The data that is collected when a cluster is examined. `rules.py` looks for problems in this data.
 
 `ExamineResponse` in cluster.proto has the same fields, and describes them. Each field has protobuf's default value.
 """
@@ -57,7 +57,7 @@ class SkippedKey(Struct, frozen=True, kw_only=True):
     """A key that the service catalog ignores.
 
     The catalog can import the instances that other service registries store in etcd. The ignored key holds either such
-    an instance, or the declaration of such a registry.
+    an instance, or the configuration for importing from such a registry.
     """
 
     key: str = ""
@@ -131,7 +131,7 @@ class QuotaUse(Struct, frozen=True, kw_only=True):
 
 
 class ForeignKeys(Struct, frozen=True, kw_only=True):
-    """The keys below a service's prefix that don't belong to the service catalog."""
+    """Keys that are stored under the key prefix of a service, but are not part of the service catalog."""
 
     service: str = ""
     exists: bool = False

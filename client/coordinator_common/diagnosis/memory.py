@@ -1,4 +1,7 @@
-"""Checks that a node has enough memory for the most data that it may store, for its log and `coordctl doctor`."""
+"""Checks that a node has enough memory for the most data that it may store.
+
+A shortage is reported in the node's log and by `coordctl doctor`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ class Shortage(NamedTuple):
 
 
 def shortage(name: str, limit_bytes: int, quota_bytes: int) -> Shortage | None:
-    """Describes the shortage if the node `name` has too little memory for a state that fills its quota.
+    """Returns a warning if the node `name` would run out of memory before its data reaches `quota_bytes`.
 
     Returns None if the memory is enough. A `limit_bytes` of 0 means that the node has no memory limit.
     """
@@ -32,7 +35,7 @@ def shortage(name: str, limit_bytes: int, quota_bytes: int) -> Shortage | None:
         f"{name} may use only {size_text(limit_bytes)} of memory, so it can be killed before the state reaches its "
         f"quota of {size_text(quota_bytes)}."
     )
-    # The figure is rounded up, so that a limit of this size ends the warning.
+    # Round the suggested limit up, so that following the advice makes the warning disappear.
     advice = f"Raise its memory limit to {math.ceil(needed_bytes / 2**20)} MiB"
     if (fitting_bytes := (limit_bytes - BASE_BYTES) // STATE_COPIES) > 0:
         advice += f", or lower `state_size_bytes_max` to {fitting_bytes} on all nodes"

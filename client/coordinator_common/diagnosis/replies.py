@@ -1,4 +1,4 @@
-"""Reads the facts in the reply to `Examine`."""
+"""Decodes the reply to the gRPC call `Examine`, which reports the state of the cluster."""
 
 from __future__ import annotations
 

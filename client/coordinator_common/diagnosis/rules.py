@@ -22,7 +22,7 @@ LAG_ENTRIES_MAX = 1_000
 STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
 SET_BACK_FORMAT = 4
-"""The first version of the cluster's data format in which the leader can correct a write clock that is ahead.
+"""The first version of the cluster's data format that lets the leader set back a write clock that runs ahead.
 
 The write clock gives each write its timestamp.
 """
@@ -122,7 +122,7 @@ class _Case:
         return 2 * working > len(voters)
 
     def alarms(self, kind: str) -> list[tuple[str, str]]:
-        """Returns the members that an alarm is about, each with one message.
+        """Returns the name of each member that has an alarm of this kind, with the alarm's message.
 
         Several nodes may report the same alarm, each with its own figures. Only one of their messages is kept.
         """
@@ -137,7 +137,7 @@ _Found = Iterator[tuple[Severity, str, str, str]]
 def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
     """Runs all checks.
 
-    `unreachable` has the members that clients can't reach at their advertised addresses, by name, each with the reason.
+    `unreachable` maps the name of each member that clients can't reach at its advertised address to the reason.
     """
     case = _Case(cluster, unreachable)
     findings = [

@@ -11,7 +11,7 @@ from typing import Literal
 from coordinator_common.diagnosis.recovery import compare_copies
 
 SYNC_S_MAX = 0.05
-"""A sync of the journal counts as slow if it takes longer than this."""
+"""An fsync of the Raft journal counts as slow if it takes longer than this."""
 
 Trouble = Literal[
     "disk-hangs",
@@ -67,4 +67,4 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
         "After a start or an outage, it catches up by itself. If this lasts, check its network, disk and processor.",
     ),
 }
-"""The problem and the advice, by the name of the trouble."""
+"""Maps the name of each trouble to a description of the problem and advice on solving it."""

@@ -15,19 +15,19 @@ _WORDS = re.compile(r'"(?:[^"\\]++|\\.)*+"|[-+.\w]+')
 
 
 class _NoNumber(Exception):
-    """NaN, Infinity, or a number beyond the range of floats."""
+    """Raised if the JSON contains NaN, Infinity, or a number beyond the range of floats."""
 
 
 def as_utf8(content: bytes) -> bytes:
     """Converts JSON to UTF-8 without a byte-order mark, which msgspec requires. Raises InvalidDocument."""
-    # Content that begins with two ASCII characters is UTF-8 without a mark. Line ends need no conversion, because JSON
-    # treats them as white space.
+    # Content that begins with two ASCII characters is UTF-8 without a byte-order mark. Line ends need no conversion,
+    # because JSON treats them as white space.
     start = content[:2]
     return content if start.isascii() and 0 not in start else decode(content).encode()
 
 
 def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
-    """Parses JSON text, as `decode` returns it. Raises InvalidDocument, which names the line or the key.
+    """Parses JSON text. Raises InvalidDocument, which names the faulty line or object key.
 
     `fraction` converts the numbers that are written with a decimal point or an exponent. By default they become floats,
     which must be finite.

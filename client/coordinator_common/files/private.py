@@ -59,7 +59,10 @@ def replacing(path: Path, *, durable: bool = True) -> Iterator[BinaryIO]:
 
 
 def sync_folder(folder: Path) -> None:
-    """Makes a rename durable, unless the folder can't be opened, as on Windows. Raises OSError."""
+    """Calls fsync on a folder, so that a rename in it survives a crash. Raises OSError.
+
+    Does nothing if opening the folder is not permitted, as on Windows.
+    """
     with contextlib.suppress(PermissionError):
         number = os.open(folder, os.O_RDONLY)
         try:

@@ -1,7 +1,7 @@
 """Assigns users to variants by a hash, so that each user keeps getting the same variant.
 
-The hash is the same as in flagd: murmur3 of the flag's key and the user in CBOR (RFC 8949). So a flag that is imported
-from flagd, or exported, gives its users the same variants as before.
+The hash is the same as in flagd: murmur3 of the flag's name and the user's id, encoded as CBOR (RFC 8949). So a flag
+that is imported from flagd, or exported, gives its users the same variants as before.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ SPACE = 1 << 32
 
 
 def _head(kind: int, number: int) -> bytes:
-    """Returns the head of a CBOR item, in the shortest form."""
+    """Returns the first bytes of a CBOR item, which encode its type and its length or integer value."""
     if number < 24:
         return bytes((kind | number,))
     for size, (code, form) in enumerate(((24, ">B"), (25, ">H"), (26, ">I"), (27, ">Q"))):
@@ -52,7 +52,7 @@ def _encode(value: Any) -> bytes:
 
 
 def _encode_float(value: float) -> bytes:
-    """Returns a number in the shortest form that keeps its value."""
+    """Encodes a float as CBOR, in the shortest form that loses no precision."""
     for code, form in ((b"\xf9", ">e"), (b"\xfa", ">f")):
         try:
             packed = struct.pack(form, value)
@@ -69,7 +69,7 @@ def hash_of(value: Any) -> int:
 
 
 def flag_prefix(key: str) -> bytes:
-    """Returns the encoded key of a flag, which `hash_of_user` takes as its `prefix`."""
+    """Returns the `prefix` for `hash_of_user`: the start of a CBOR array whose first item is the flag's name."""
     return b"\x82" + _encode_text(key)
 
 

@@ -1,4 +1,4 @@
-"""The definition of a flag: the JSON in its key. docs/reference/flags.md specifies it.
+"""The definition of a feature flag, which is stored as JSON. docs/reference/flags.md specifies it.
 
 The format is flagd's format for a flag, extended by a rollout.
 """
@@ -18,13 +18,13 @@ from coordinator_common.sizes import over_limit
 from coordinator_common.validation import shown
 
 ROOT = "/flags/"
-"""The prefix of the keys of flags. The name of the flag follows it."""
+"""Each flag is stored under a key that consists of this prefix and the flag's name."""
 
 KEY_SIZE_MAX = 200
 """The maximum number of characters in the name of a flag."""
 SIZE_BYTES_MAX = 512 * 1024
 VALUES_MAX = 100_000
-"""The maximum number of JSON values in the variants and the rule together."""
+"""The maximum number of JSON values in a flag's variants and targeting rule together."""
 LEVELS_MAX = 128
 """The maximum nesting depth of objects and lists.
 
@@ -40,7 +40,7 @@ ENABLED, DISABLED = "ENABLED", "DISABLED"
 LOWERED = "lowered"
 """`Rollout.stopped` begins with this text if a person has lowered the percentage, which cancels scheduled steps."""
 SWITCHED_OFF = "switched off"
-"""The text that marks a flag as switched off. It is stored as an always-true condition in the rule (`switch.py`).
+"""The text that marks a flag as switched off. `switch.py` explains how it is stored in the targeting rule.
 
 It is also the value of `Rollout.stopped` if switching the flag off has cancelled a rollout's scheduled steps.
 """
@@ -100,13 +100,13 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     def as_written(self) -> Schedule:
-        """Returns the schedule that this rollout follows, or has followed."""
+        """Returns the rollout's whole schedule, including the steps that were already taken or cancelled."""
         if self.schedule is not None and self.schedule.ends_with(self.steps):
             return self.schedule
         return Schedule(percent=self.percent, steps=self.steps)
 
     def moved(self, percent: float, steps: tuple[Step, ...] = (), stopped: str = "") -> Rollout:
-        """Returns the rollout with another percentage and other steps, and with its original schedule recorded."""
+        """Returns a copy with a new percentage and new steps. The copy keeps the original schedule in `schedule`."""
         return msgspec.structs.replace(
             self, percent=percent, steps=steps, stopped=stopped, schedule=self.as_written()
         )
@@ -118,7 +118,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: Literal["ENABLED", "DISABLED"] = "ENABLED"
     """If the flag is disabled, each program uses the default in its own code."""
     variants: dict[str, Any]
-    """The possible values, all of one type, by their names."""
+    """Maps the name of each variant to its value. All values have the same type."""
     default_variant: str | None = msgspec.field(name="defaultVariant", default=None)
     """The variant for users to whom no rule or rollout applies. None means the default in the program's code."""
     targeting: dict[str, Any] | None = None
@@ -136,7 +136,7 @@ _KINDS: dict[str, type[msgspec.Struct]] = {
     "rollout.gates": Gate,
     "rollout.schedule": Schedule,
 }
-"""The JSON objects that have a fixed set of fields, by their path in a definition."""
+"""Maps the path of each JSON object in a definition to the struct that lists the object's allowed fields."""
 
 
 def key_fault(key: object) -> str | None:
@@ -152,7 +152,7 @@ def key_fault(key: object) -> str | None:
 
 
 def read(value: bytes) -> Definition:
-    """Returns the definition in the value of a key. Raises Fault.
+    """Parses the stored JSON definition of a flag. Raises Fault.
 
     Unknown fields are ignored, as a newer version may have written them.
     """
@@ -170,7 +170,7 @@ def read(value: bytes) -> Definition:
 
 
 def check_bytes(value: bytes) -> None:
-    """Raises Fault if the value of a key is too large for a definition."""
+    """Raises Fault if an encoded definition exceeds the size limit."""
     if len(value) > SIZE_BYTES_MAX:
         raise Fault(f"it has {over_limit(len(value), SIZE_BYTES_MAX)}")
 
@@ -182,7 +182,7 @@ def same(one: Definition, other: Definition) -> bool:
 
 
 def write(definition: Definition) -> bytes:
-    """Encodes a definition as the value of the flag's key."""
+    """Encodes a definition as JSON for storage."""
     rollout = definition.rollout
     if rollout is not None and (
         rollout.steps
@@ -231,7 +231,7 @@ def kind_of(value: Any) -> str:
 
 
 def check_size(*documents: Any) -> None:
-    """Raises Fault if decoded JSON has too many values or levels."""
+    """Raises Fault if decoded JSON has too many values or is nested too deeply."""
     level, count = list(documents), 0
     for _ in range(LEVELS_MAX):
         # This returns the items of all lists and objects of one level, without a loop in Python.

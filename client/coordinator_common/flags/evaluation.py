@@ -103,7 +103,7 @@ class Flag:
     __slots__ = ("definition", "evaluate", "fractions", "key", "kind")
 
     def __init__(self, key: str, definition: Definition) -> None:
-        """Raises Fault if the rule can't be used."""
+        """Raises Fault if the flag's targeting rule is invalid."""
         self.key = key
         self.definition = definition
         self.kind = kind_of(next(iter(definition.variants.values())))
@@ -125,7 +125,7 @@ def read_flag(key: str, value: bytes) -> Flag:
 
 
 def new_definition(key: str, document: Mapping[str, Any]) -> bytes:
-    """Validates a new definition, and returns it encoded as the value of its key. Raises Fault."""
+    """Validates a new definition, and returns it encoded as JSON for storage. Raises Fault."""
     if (fault := key_fault(key)) is not None:
         raise Fault(f"the name {fault}")
     if not isinstance(document, Mapping):
@@ -174,8 +174,8 @@ def for_invalid_user(found: Evaluation, message: str) -> Evaluation:
     """Returns the result for a user whose id is invalid. `found` is the result for a user without an id.
 
     If a rule has matched, or everybody gets the same value, `found` is returned unchanged. Otherwise the result is an
-    error. An error makes OpenFeature use the program's default, so returning one in every case could turn on a feature
-    that was switched off.
+    error. Always returning an error would be unsafe: on an error, OpenFeature uses the default in the program's code,
+    which could turn on a feature that was switched off.
     """
     if found.reason != DEFAULT:
         return found
@@ -227,7 +227,7 @@ def _build(key: str, definition: Definition) -> Evaluate:
                 GENERAL, f"the rule of flag {key} takes more than {steps} steps for this user"
             )
         except Exception as error:
-            # Attributes can be anything, such as a number that is too large for a float.
+            # Catch every error, because a user's attributes can be anything, such as a number too large for a float.
             return failed(GENERAL, f"the rule of flag {key} failed: {error!r}")
         if match is None:
             return failed(
@@ -244,7 +244,7 @@ def _build_rest(
     results: Callable[[str], dict[str | None, Evaluation]],
     reason: str,
 ) -> Evaluate:
-    """Returns the function for users that no rule applies to."""
+    """Returns the function that evaluates the flag for users to whom no targeting rule applies."""
     rollout = definition.rollout or Rollout(variant="")
     if not 0 < rollout.percent < 100:
         chosen = rollout.variant if rollout.percent else definition.default_variant

@@ -23,9 +23,9 @@ from coordinator_common.validation import shown
 REFERENCES_MAX = 1000
 """The limit on the references to shared rules in one flag, including references within other shared rules."""
 RULE_VALUES_MAX = 2_000_000
-"""The maximum number of JSON values in the rules of a file, counting the values that references repeat."""
+"""The maximum number of JSON values in the rules of a file, after references to shared rules are expanded."""
 FILE_BYTES_MAX = 32 * 1024 * 1024
-"""The limit on the total size of a file's flags, after shared rules, aliases and metadata are copied into each."""
+"""The maximum total size of a file's flags. Content that flags share counts once for each use."""
 
 _FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
 _FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
@@ -41,7 +41,7 @@ class FlagdFile:
 
     flags: dict[str, Definition] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
-    """Descriptions of the parts of the file that were left out, because definitions can't hold them."""
+    """Descriptions of the parts of the file that were left out, because `Definition` has no field for them."""
 
 
 def read_flagd(content: bytes) -> FlagdFile:
@@ -95,7 +95,7 @@ def _parse(content: bytes) -> Any:
 
 
 def _named(flags: list[Any]) -> Iterator[tuple[str, Document]]:
-    """Yields the flags of a list with their names."""
+    """Yields the name and fields of each flag, for a file whose `flags` is a list instead of an object."""
     for number, fields in enumerate(flags):
         if not isinstance(fields, dict) or not isinstance(fields.get("key"), str):
             raise Fault(f"flags[{number}] is not an object with a text as its 'key'")
@@ -143,7 +143,7 @@ def _check_texts(fields: Document) -> None:
 
 
 class _Expansion:
-    """Replaces the references to shared rules in one file."""
+    """Replaces each `$ref` in a flagd file with the shared rule that it names."""
 
     def __init__(self, shared: Any) -> None:
         self._shared = shared if isinstance(shared, dict) else {}
@@ -160,7 +160,7 @@ class _Expansion:
         if self._values > RULE_VALUES_MAX:
             raise Fault(f"the rules of the file have more than {RULE_VALUES_MAX} values")
         rule = self._resolve(rule)
-        # Each operation takes two levels, an object and a list.
+        # The limit is doubled, because each operation nests two JSON levels: an object and its argument list.
         if depth > 2 * DEPTH_MAX + 1:
             raise Fault(
                 f"there are more than {DEPTH_MAX} operations within each other, or references lead in a circle"
@@ -206,7 +206,7 @@ def _write(definition: Definition) -> Document:
         return inner | {"targeting": behind_switch(inner.get("targeting"), off)}
     fields: Document = msgspec.to_builtins(definition)
     rollout = fields.pop("rollout", None)
-    # flagd requires the state.
+    # flagd requires the `state` field, even if it has the default value.
     fields["state"] = definition.state
     if rollout is None or definition.rollout is None or not definition.rollout.percent:
         return fields

@@ -1,7 +1,8 @@
 """Advances and stops the schedule of a rollout, and keeps a stopped schedule stopped when the flag is rewritten.
 
 A rollout gives a variant to a percentage of the users. Its schedule is a list of steps, each of which raises that
-percentage after a delay. A gate is a limit on a service's health or on a metric; crossing it rolls the rollout back.
+percentage after a delay. A gate is a limit on a service's health or on a metric; if the limit is violated, the rollout
+is rolled back.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.switch import keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
-"""How many versions of a flag `overruled` needs. Each step writes a version, so this covers the longest schedule."""
+"""How many versions of a flag's history `overruled` needs. A schedule writes one version for each step."""
 
 
 def active(definition: Definition) -> Rollout | None:
@@ -49,7 +50,7 @@ def advance(definition: Definition) -> Definition:
 
 
 def stop(definition: Definition, reason: str) -> Definition:
-    """Returns the definition with the rollout rolled back: no user is in it any more."""
+    """Returns the definition with the rollout rolled back: its percentage is 0, and no steps remain."""
     assert definition.rollout is not None
     return replace(definition, rollout=definition.rollout.moved(0.0, (), reason))
 
@@ -57,7 +58,7 @@ def stop(definition: Definition, reason: str) -> Definition:
 def with_percent(rollout: Rollout, percent: float) -> Rollout:
     """Returns the rollout after a person has set its percentage.
 
-    Raising the percentage removes the scheduled steps that it has reached. Lowering it, or setting 0, removes all
+    Raising the percentage removes the scheduled steps up to the new percentage. Lowering it, or setting 0, removes all
     steps.
     """
     if not rollout.steps and rollout.schedule is None:
@@ -144,16 +145,16 @@ def _stop_if_lowered(before: Rollout, after: Rollout) -> Rollout:
 
 
 class Replacement(NamedTuple):
-    """The value to write for a new definition of a flag, and how it departs from that definition."""
+    """The result of `replacing`: the definition to store, and how it differs from the submitted definition."""
 
     value: bytes
     stays_off: bool = False
     stopped: str = ""
-    """Why the rollout does not continue as the new definition says; empty if it does continue."""
+    """The reason why the submitted rollout is stored as stopped. It is empty if the rollout is not stopped."""
 
 
 def has_decisions(value: bytes) -> bool:
-    """Tests quickly whether a flag's value may have an off switch or a rollout that `replacing` must keep."""
+    """Tests, without parsing, whether a stored flag might be switched off or have a rollout."""
     return SWITCHED_OFF.encode() in value or b'"rollout"' in value
 
 
@@ -241,7 +242,7 @@ def _lowered(percent: float) -> str:
 
 
 def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
-    """Returns why the health of a service crosses a gate, which ends the rollout, or None if it doesn't cross it."""
+    """Returns a message if a service has too few healthy instances for the gate, and otherwise None."""
     if gate.healthy_min is not None and healthy < gate.healthy_min:
         return (
             f"service {gate.service} has {healthy} healthy instances, less than {gate.healthy_min}"
@@ -253,7 +254,7 @@ def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
 
 
 def metric_fault(gate: Gate, metrics: Mapping[str, float]) -> str | None:
-    """Returns why one of these metrics crosses a gate, which ends the rollout, or None if no metric crosses it."""
+    """Returns a message if `metrics` has the gate's metric with a value outside its limits, and otherwise None."""
     value = None if gate.metric is None else metrics.get(gate.metric)
     if value is None:
         return None

@@ -1,4 +1,4 @@
-"""Switches a flag on and off, and says what its users get. All interfaces use these functions.
+"""Switches a flag on and off, and describes which variants its users get. All APIs use these functions.
 
 A flag is switched off by wrapping its targeting rule in another rule, called the switch: `{"if": ["switched off",
 VARIANT, RULE]}`. The condition is a non-empty string, so it is always true. Every evaluator, including flagd, therefore
@@ -97,7 +97,7 @@ def switch_off(definition: Definition, variant: str | None = None) -> Definition
 def switch_on(definition: Definition) -> Definition:
     """Removes the switch, so that the flag's rule and rollout apply. If it has neither, everybody gets the on variant.
 
-    Raises Fault if the definition would stay unchanged although no user gets the on variant.
+    Raises Fault if there is nothing to change, and yet no user gets the on variant.
     """
     changed = replace(definition, state=ENABLED, targeting=own_rule(definition))
     if _is_plain(changed) and (on := variant_for(changed, on=True)):
@@ -185,7 +185,7 @@ def variants_given(definition: Definition) -> set[str | None] | None:
 
 
 def status_of(definition: Definition) -> Status:
-    """Returns in one word what users get."""
+    """Returns the `Status` that summarises which variants the flag's users get."""
     if definition.state == DISABLED:
         return "disabled"
     given = variants_given(definition)

@@ -1,7 +1,7 @@
 """All flags of a cluster, ready to be evaluated, as of one revision.
 
-An invalid definition is ignored, and the flag stays as it was. Only a plain write of the key can store an invalid
-definition, since all other interfaces validate it.
+An invalid definition is ignored, and the flag stays as it was. Only a direct write through the key-value API can store
+an invalid definition, since all other interfaces validate it.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ RecordT = TypeVar("RecordT", bound=Record)
 
 
 class FlagTable(Generic[RecordT]):
-    """The flags, by their names."""
+    """An in-memory table of compiled feature flags, indexed by name."""
 
     def __init__(self) -> None:
         self.flags: dict[str, Flag] = {}
         self.records: dict[str, RecordT] = {}
         """The stored key and value of each definition that is in use, by the flag's name."""
         self.evaluated: set[str] = set()
-        """The names of the flags that were evaluated since the table's owner last replaced this set."""
+        """The names of the flags that were evaluated. The code that records flag usage resets this set."""
         self.faults: dict[str, str] = {}
         """The error of each flag whose current definition is invalid, by the flag's name."""
 
@@ -75,7 +75,7 @@ class FlagTable(Generic[RecordT]):
         return None if self.flags.pop(name, None) is None else name
 
     def replace(self, records: Iterable[RecordT]) -> list[str]:
-        """Replaces the table by a complete listing of the keys. Returns the names of the flags that have changed."""
+        """Reloads the table from the records of all flags. Returns the names of the flags that have changed."""
         found = list(records)
         names = {name_of(record.key) for record in found}
         gone = [name for name in (*self.flags, *self.faults) if name not in names]
@@ -127,5 +127,5 @@ def name_of(key: bytes) -> str:
 
 
 def encode_name(name: str) -> bytes:
-    """Returns the bytes of a name; the reverse of `name_of`."""
+    """Encodes a flag's name as it appears after `PREFIX` in the flag's storage key."""
     return name.encode(errors="surrogateescape")

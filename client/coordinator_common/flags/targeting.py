@@ -39,7 +39,7 @@ USER = "targetingKey"
 """The attribute that identifies the user."""
 FLAG_KEY = "$flagd.flagKey"
 TIMESTAMP = "$flagd.timestamp"
-"""Attributes that an evaluation adds: the key of the flag, and the time in seconds since 1970."""
+"""The built-in attributes that a rule can read: the flag's name, and the time in seconds since 1970."""
 
 DEPTH_MAX = 50
 """The deepest nesting of operations."""
@@ -49,7 +49,7 @@ WEIGHTS_MAX = (1 << 31) - 1
 SIZE_MAX = 10_000
 """The maximum number of budget steps that building a rule may take. A constant takes one step."""
 OPERATION_SIZE = 3
-"""The steps that building one operation takes."""
+"""The number of budget steps that compiling one operation costs."""
 STEPS_MAX = 20_000
 """The maximum number of budget steps that one evaluation may take."""
 SEARCHED_PER_STEP = 16
@@ -67,14 +67,14 @@ class _Run(Budget):
 
 
 Logic = Callable[[_Run, Any], Any]
-"""A compiled part of a rule. It returns a value for an evaluation and the user's attributes."""
+"""A compiled expression of a rule. It takes the evaluation's state and the user's attributes, and returns a value."""
 Rule = Callable[[str | None, Any], Any]
 """Returns the name of a variant, or None, for a user and its attributes. Raises OverBudget."""
 
 _PLAIN = frozenset({str, int, float, bool, type(None), list, dict})
 _SIMPLE = _PLAIN - {list, dict}
 _MAKING = frozenset({"cat", "substr", "merge", "missing", "missing_some"})
-"""The operators that make texts and lists."""
+"""The operators that create new strings or lists, whose size is charged to the budget."""
 _OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
 """The operators that convert a whole number to text when they compare it with the user's id."""
 
@@ -84,7 +84,7 @@ _clock: ContextVar[Callable[[], float] | None] = ContextVar("clock", default=Non
 
 @contextmanager
 def by_clock(now_s: Callable[[], float]) -> Iterator[None]:
-    """Lets the rules that are evaluated within the block read the time from this function, not from the machine."""
+    """Within the `with` block, rules read the time from `now_s` instead of the system clock."""
     before = _clock.set(now_s)
     try:
         yield
@@ -107,7 +107,10 @@ def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
 
 
 def _counted(budget: Budget, value: Any) -> Any:
-    """Spends a step for each item and each 64 characters in a value, and returns the value. Raises OverBudget."""
+    """Charges the budget for the size of `value`, and returns `value`. Raises OverBudget.
+
+    Each item costs one step, and so do 64 characters of a string.
+    """
     pending = [value]
     for each in pending:
         kind = each.__class__
@@ -152,7 +155,7 @@ class _Constant:
 
 
 class _Builder:
-    """Makes the functions for the rules of one flag."""
+    """Compiles the targeting rule of one flag into nested functions."""
 
     def __init__(self, key: str) -> None:
         self._key = key
@@ -160,18 +163,18 @@ class _Builder:
         """Whether the current rule is inside `map`, `filter` or the like. There, `var` reads a list item's fields."""
         self._size = Budget(SIZE_MAX)
         self._unspent = 0
-        """The budget steps that only compiling the rule takes. They are left out of the cost of an evaluation."""
+        """The budget steps that are charged for compiling the rule, but not for evaluating it."""
 
     @property
     def steps(self) -> int:
-        """The steps that an evaluation takes for everything built so far.
+        """The cost, in budget steps, of evaluating the expressions that have been compiled so far.
 
         Values whose size is only known during an evaluation, such as attributes, are not counted.
         """
         return SIZE_MAX - self._size.left - self._unspent
 
     def logic(self, rule: Any, depth: int, *, counted: bool = True) -> Logic:
-        """Returns the function for a rule or a constant. Raises Fault and OverBudget.
+        """Compiles a rule or a constant. Raises Fault and OverBudget.
 
         Reading an attribute normally charges the budget for the attribute's size. If `counted` is false, the caller
         must charge for it instead.
@@ -198,7 +201,7 @@ class _Builder:
         return self._operation(operator, arguments, depth)
 
     def _list(self, rules: list[Any], depth: int) -> Logic:
-        """Returns the function for a list of rules. A list of constants becomes one constant."""
+        """Compiles a list of rules. A list of constants becomes one constant."""
         self._size.require(len(rules))
         if depth < DEPTH_MAX and _SIMPLE.issuperset(map(type, rules)):
             return _Constant(_counted(self._size, [*rules]))
@@ -209,7 +212,7 @@ class _Builder:
         return lambda run, data: [item(run, data) for item in items]
 
     def _operation(self, operator: str, arguments: list[Any], depth: int) -> Logic:
-        """Returns the function for `in`, or for an operator in `_OPERATORS`."""
+        """Compiles an operation whose operator is `in` or is listed in `_OPERATORS`."""
         of_ids = operator in _OF_IDS and not self._inner and any(map(_is_user, arguments[:2]))
         argument = self._ids if of_ids else self.logic
         if operator == "in":
@@ -235,14 +238,14 @@ class _Builder:
         return made
 
     def _ids(self, rule: Any, depth: int) -> Logic:
-        """Returns the function for a value that is compared with the user's id. It converts whole numbers to text."""
+        """Compiles an operand that is compared with the user's id. Ids are strings, so integers become strings."""
         logic = self.logic(_as_ids(rule), depth)
         if isinstance(logic, _Constant) or _is_user(rule):
             return logic
         return lambda run, data: _as_ids(logic(run, data))
 
     def _search(self, item: Logic, among: Any, depth: int, of_ids: bool) -> Logic:
-        """Returns the function for `in`. Searching is cheap, so a list item costs only a fraction of a budget step."""
+        """Compiles the operator `in`. Searching is cheap, so a list item costs only a fraction of a budget step."""
         container: Logic
         if isinstance(among, list) and _SIMPLE.issuperset(kinds := set(map(type, among))):
             self._size.spend(size := 1 + len(among) // SEARCHED_PER_STEP)
@@ -394,7 +397,7 @@ def _is_user(rule: Any) -> bool:
 
 
 def _as_ids(given: Any) -> Any:
-    """Returns a value, or a list of them, with text in place of whole numbers and UUIDs."""
+    """Converts an integer, or the integers and UUIDs in a list, to strings. Other values are left unchanged."""
     if isinstance(given, list):
         return [str(item) if item.__class__ in (int, UUID) else item for item in given]
     return str(given) if given.__class__ is int else given

@@ -1,4 +1,4 @@
-"""Records when flags were last evaluated. Each flag has a key with that time, which programs and nodes renew."""
+"""Records when each flag was last evaluated, as a timestamp that clients and nodes write to a separate key."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
 ROOT = "/flags-evaluated/"
-"""The prefix of the keys that hold these times. The name of the flag follows it."""
+"""A flag's timestamp is stored under a key that consists of this prefix and the flag's name."""
 PREFIX = ROOT.encode()
 
 RENEW_S = 3600.0
-"""How old a flag's stored time must be before it is updated, so that more programs don't cause more writes."""
+"""A timestamp is only rewritten once it is this old. That limits the writes when many programs use a flag."""
 
 
 def read_time(value: bytes) -> float | None:
-    """Returns the time in the value of a key, in seconds since 1970, or None if there is none."""
+    """Parses a stored timestamp into seconds since 1970. Returns None if it is invalid."""
     try:
         time_s = datetime.fromisoformat(value.decode("ascii")).timestamp()
     except (ValueError, OverflowError):
@@ -24,12 +24,12 @@ def read_time(value: bytes) -> float | None:
 
 
 def write_time(now_s: float) -> bytes:
-    """Encodes a time as the value of a key."""
+    """Encodes a timestamp for storage, in ISO 8601 format."""
     return datetime.fromtimestamp(now_s, UTC).isoformat(timespec="seconds").encode()
 
 
 def outdated(names: Iterable[str], known: Mapping[str, bytes], now_s: float) -> list[str]:
-    """Returns the flags whose times must be renewed. `known` has the stored value of each flag's time, by name."""
+    """Returns the flags whose timestamp is missing or too old. `known` maps flag names to stored timestamps."""
     return [
         name
         for name in sorted(names)

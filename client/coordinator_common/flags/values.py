@@ -1,7 +1,7 @@
 """Compares and converts values as JsonLogic does, by the rules of JavaScript.
 
-Attributes may be any value of JSON. Other values that Python programs may pass, such as dates and tuples, count as the
-JSON that they would be sent as.
+Attributes may be any value of JSON. Other values that Python programs may pass, such as dates and tuples, are first
+converted to their JSON equivalent.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def is_user_id(user: Any) -> bool:
         if isinstance(user, list | tuple):
             # A boolean alone can't identify a user, but it is allowed as one part of an id such as `(42, True)`.
             return bool(user) and all(isinstance(each, bool) or is_user_id(each) for each in user)
-        # The attribute `targeting_key` marks an evaluation context of OpenFeature.
+        # An object with a `targeting_key` attribute is an OpenFeature evaluation context, not a user id.
         if isinstance(user, bool | Mapping | Set | type) or hasattr(user, "targeting_key"):
             return False
         if isinstance(user, float | Decimal):

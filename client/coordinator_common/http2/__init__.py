@@ -1,4 +1,4 @@
-"""HTTP/2 for servers and clients, without input or output; see DESIGN.md. Only servers import `server.py`."""
+"""HTTP/2 for servers and clients, as state machines without I/O; see DESIGN.md. Only servers import `server.py`."""
 
 from coordinator_common.http2.client import ClientConnection
 from coordinator_common.http2.errors import ErrorCode

@@ -101,7 +101,7 @@ class Stream(msgspec.Struct, gc=False):
     unread: int = 0
     """Bytes that were received and not consumed yet."""
     returnable: int = 0
-    """Bytes that were consumed and not returned to the peer's window yet."""
+    """Bytes that were consumed, but not yet credited back to the peer with a WINDOW_UPDATE."""
     send_window_delta: int = 0
     """The stream's send window, as an offset from the initial window size in the peer's SETTINGS.
 
@@ -137,7 +137,7 @@ class ClosedStreams:
             self._ids.popitem(last=False)
 
     def discard(self, stream_id: int) -> None:
-        """Drops a stream on which the peer sends nothing more."""
+        """Forgets a closed stream, once the peer is known to send no more frames on it."""
         self._ids.pop(stream_id, None)
 
 
@@ -153,7 +153,7 @@ class Connection(ABC):
     preface_received: bool
     """Whether the client's preface was received; until then a server writes nothing. Always true for a client."""
     unsent_total: int
-    """Bytes of content that wait for a window, over all streams."""
+    """The number of body bytes, over all streams, that flow control does not allow us to send yet."""
 
     def __init__(self, limits: Http2Limits, counters: Counters) -> None:
         self._limits = limits
@@ -192,7 +192,7 @@ class Connection(ABC):
         # Output.
         self._out: list[bytes] = []
         self._control_bytes = 0  # Size of the responses to control frames in `_out`.
-        # Whether we still have to tell the peer that we use no dynamic table, and whether we have told it.
+        # Whether we still have to tell the peer that we use no HPACK dynamic table, and whether we have told it.
         self._table_update_due = False
         self._table_update_sent = False
 
@@ -215,7 +215,7 @@ class Connection(ABC):
 
     @property
     def ended(self) -> bool:
-        """Whether the peer broke the rules, so that `ConnectionEnded` was returned."""
+        """Whether the connection has ended because the peer violated the protocol or exceeded a limit."""
         return self._ended
 
     @property
@@ -244,7 +244,10 @@ class Connection(ABC):
         """Queues the first bytes that this end of the connection sends."""
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """Returns the events in bytes that were received at `now`, a monotonic time in seconds. Never raises."""
+        """Parses received bytes, and returns the resulting events. Never raises.
+
+        `now` is the monotonic time of their arrival, in seconds.
+        """
         events: list[Event] = []
         if self._ended:
             return events
@@ -342,7 +345,7 @@ class Connection(ABC):
         return True
 
     def unsent(self, stream_id: int) -> int:
-        """Returns how many bytes of a stream wait for a window."""
+        """Returns how many bytes are queued on a stream until flow control allows sending them."""
         stream = self._streams.get(stream_id)
         return 0 if stream is None else stream.unsent
 
@@ -402,7 +405,7 @@ class Connection(ABC):
         return 0
 
     def _fail(self, failure: ConnectionFailure, events: list[Event]) -> None:
-        """Ends the connection: queues a GOAWAY, deletes all streams and adds the event."""
+        """Ends the connection: queues a GOAWAY, deletes all streams and reports `ConnectionEnded`."""
         self._ended = True
         self._required_type = None
         if self.preface_received:
@@ -616,7 +619,7 @@ class Connection(ABC):
             if name == INITIAL_WINDOW_SIZE:
                 if value > WINDOW_MAX:
                     raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "bad INITIAL_WINDOW_SIZE")
-                initial = value  # Apply only the last value, as moving all windows is expensive.
+                initial = value  # Apply only the last value, as each change affects all streams.
             else:
                 self._apply_setting(name, value)
         if initial != self._initial_send_window:
@@ -730,13 +733,13 @@ class Connection(ABC):
         self._fail_stream(stream, ErrorCode.PROTOCOL_ERROR, events)
 
     def _fail_stream(self, stream: Stream, code: int, events: list[Event]) -> None:
-        """Ends a stream on which the peer broke a rule (section 5.4.2)."""
+        """Ends a stream on which the peer violated the protocol (section 5.4.2)."""
         self._close_stream(stream)
         events.append(Reset(stream.stream_id, code))
         self._send_reset(stream.stream_id, code)
 
     def _send_reset(self, stream_id: int, code: int) -> None:
-        """Sends RST_STREAM for a mistake of the peer, on a stream that was never opened or is already closed."""
+        """Sends RST_STREAM for a peer's protocol error, on a stream that was never opened or is already closed."""
         self._counters.count("streams_reset_by_us")
         self._floods.resets.spend(self._now)
         self._closed_streams.add(stream_id)
@@ -806,7 +809,7 @@ class Connection(ABC):
             self._send_waiting()
 
     def _schedule(self, stream: Stream) -> None:
-        """Lets a stream with an open window send as soon as the connection's window allows."""
+        """Marks a stream as ready to send, if it has queued data and its own flow-control window is open."""
         queue = stream.queue
         if not queue:
             return
@@ -836,7 +839,7 @@ class Connection(ABC):
                 self._schedule(stream)
 
     def _send_piece(self, stream: Stream, queue: deque[tuple[bytes, int]], room: int) -> None:
-        """Sends one DATA frame from the queue, and the pieces after it that need no window."""
+        """Sends one queued DATA frame, and any trailers or empty frame that directly follow it in the queue."""
         payload, kind = queue[0]
         start = stream.queue_offset
         size = len(payload) - start

@@ -37,7 +37,7 @@ class Http2Error(Exception):
 
 
 class ConnectionFailure(Http2Error):
-    """The peer broke a rule that ends the connection."""
+    """The peer violated the protocol or a limit in a way that requires closing the connection."""
 
     def __init__(self, code: int, reason: str) -> None:
         super().__init__(reason)

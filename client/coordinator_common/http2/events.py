@@ -40,7 +40,7 @@ class Headers(msgspec.Struct, gc=False):
 
 
 class Trailers(msgspec.Struct, gc=False):
-    """Fields after the content; they always end the request or the response."""
+    """Header fields that follow the body. They always end the request or the response."""
 
     stream_id: int
     block: Block
@@ -53,11 +53,11 @@ class Content(msgspec.Struct, gc=False):
     payload: bytes
     ended: bool
     credit: int
-    """The bytes that count for flow control, padding included. Give them back with `Connection.consume`."""
+    """The size for flow control, padding included. Pass it to `Connection.consume` after processing the payload."""
 
 
 class Reset(msgspec.Struct, gc=False):
-    """A stream was reset, by the peer or by us for a mistake of the peer; work on it must stop.
+    """The peer has reset a stream, or we have reset it after a protocol error. Work on the stream must stop.
 
     With REFUSED_STREAM, a server has not processed the request, which may be repeated.
     """
@@ -80,7 +80,7 @@ class PingAck(msgspec.Struct, gc=False):
 
 
 class ConnectionEnded(msgspec.Struct, gc=False):
-    """The peer broke the rules, so nothing more is received. Write the remaining output, then close the connection.
+    """The peer violated the protocol or a limit. The caller must write the remaining output, then disconnect.
 
     There is no `Reset` for streams that were open.
     """

@@ -1,11 +1,11 @@
-"""Numbers and encoding of HTTP/2 frames (RFC 9113, sections 4, 6 and 11)."""
+"""Constants and encoding of HTTP/2 frames (RFC 9113, sections 4, 6 and 11)."""
 
 from __future__ import annotations
 
 from struct import Struct
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-"""The first bytes of every client (RFC 9113, section 3.4)."""
+"""The bytes that a client sends first on every connection (RFC 9113, section 3.4)."""
 FRAME_HEADER_SIZE_BYTES = 9
 
 STREAM_ID_MAX = 2**31 - 1
@@ -45,7 +45,7 @@ MAX_HEADER_LIST_SIZE = 6
 
 
 FRAME_HEADER = Struct(">IBI")
-"""Length and type in one word (`length << 8 | type`), flags, and the stream id with the reserved bit."""
+"""A frame header's layout: `length << 8 | type`, then the flags, then the stream id with its reserved bit."""
 SETTING = Struct(">HI")
 _FRAME_HEADER_AND_WORD = Struct(">IBII")
 _GOAWAY = Struct(">IBIII")

@@ -20,7 +20,7 @@ from coordinator_common.http2.events import Field
 from coordinator_common.http2.frames import HEADER_TABLE_SIZE_BYTES_DEFAULT
 
 FIELD_OVERHEAD_BYTES = 32
-"""The bytes that a field counts in addition to its name and value (RFC 7541, section 4.1)."""
+"""HPACK defines a field's size as the length of its name and value plus this overhead (RFC 7541, section 4.1)."""
 INTEGER_OCTETS_MAX = 5
 """The maximum number of octets after an integer's prefix, which is enough for 32 bits.
 
@@ -71,7 +71,7 @@ class Decoder:
         return self._size
 
     def decode(self, block: bytes) -> list[Field]:
-        """Returns the fields of a block.
+        """Decodes a header block into (name, value) pairs.
 
         Raises:
             ConnectionFailure: the block can't be decoded, and neither can any later one.
@@ -111,7 +111,7 @@ class Decoder:
         return fields
 
     def _read_updates(self, block: bytes) -> tuple[int, int]:
-        """Applies table size updates at the beginning; returns the position after them, and the size of the block."""
+        """Applies the table size updates that begin a header block. Returns their end offset and the block's size."""
         position, size = 0, len(block)
         while position < size and block[position] & 0xE0 == 0x20:
             wanted = block[position] & 0x1F

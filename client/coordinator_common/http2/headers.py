@@ -1,4 +1,4 @@
-"""Header blocks: decoded, checked against HTTP's rules, and cached (RFC 9113, sections 8.2 and 8.3)."""
+"""Decodes, validates and caches HTTP/2 header blocks (RFC 9113, sections 8.2 and 8.3)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from coordinator_common.http2.limits import Http2Limits
 class BlockReader:
     """Reads all header blocks of a connection, in order.
 
-    While the dynamic table does not change, equal bytes decode to equal fields, so the result is cached by its bytes.
-    Blocks that change the table are not cached, and clear the cache.
+    While HPACK's dynamic table does not change, equal bytes decode to equal fields, so the result is cached by its
+    bytes. Blocks that change the table are not cached, and clear the cache.
     """
 
     __slots__ = (
@@ -96,7 +96,7 @@ class BlockReader:
 
 
 KNOWN_MAX = 128
-"""How many valid fields of a connection are remembered, so that they are not checked again."""
+"""How many validated header fields each connection remembers, so that it need not check them again."""
 KNOWN_SIZE_BYTES_MAX = 128
 """The maximum size of a field that is remembered as valid."""
 
@@ -119,7 +119,7 @@ class FieldChecker:
 
     def __init__(self) -> None:
         self._known: set[Field] = set()
-        # Sets of pseudo-header fields that were found valid, each with its host.
+        # Maps each combination of pseudo-header fields that has passed validation to its `:authority` value.
         self._targets: dict[tuple[Field, ...], bytes | None] = {}
 
     def make_request(self, fields: Sequence[Field]) -> Block:
@@ -182,7 +182,7 @@ class FieldChecker:
 
 
 def _check_target(target: tuple[Field, ...]) -> bytes | None:
-    """Checks pseudo-header fields (sections 8.3.1 and 8.5); returns their host, if they have one."""
+    """Checks pseudo-header fields (sections 8.3.1 and 8.5); returns the value of `:authority`, if present."""
     pseudo = dict(target)
     if len(pseudo) < len(target) or not pseudo.keys() <= _PSEUDO_FIELDS:
         raise Malformed

@@ -57,7 +57,7 @@ class Http2Limits:
     """How many streams that we closed are remembered, so that late frames on them are ignored."""
 
     resets: Rate = Rate(per_s=500, burst=5_000)
-    """The rate of streams that the peer resets, or that we reset for a mistake of the peer."""
+    """The rate of streams that the peer resets, or that we reset because of the peer's protocol errors."""
     malformed: Rate = Rate(per_s=50, burst=500)
     """The rate of requests or responses with header fields that HTTP forbids."""
     settings: Rate = Rate(per_s=10, burst=100)
@@ -65,7 +65,7 @@ class Http2Limits:
     pings: Rate = Rate(per_s=5_000, burst=10_000)
     """The rate of PING frames. It is high because gRPC clients that estimate the bandwidth ping once per round trip."""
     empty_frames: Rate = Rate(per_s=100, burst=1_000)
-    """The rate of DATA and CONTINUATION frames that neither have content nor end anything."""
+    """The rate of empty DATA and CONTINUATION frames that don't end a stream or a header block."""
     window_updates: Rate = Rate(per_s=50_000, burst=100_000)
     """The rate of WINDOW_UPDATE frames. Clients may send two for each of our DATA frames."""
     priorities: Rate = Rate(per_s=1_000, burst=20_000)
@@ -130,7 +130,7 @@ class Counters:
         self.totals[kind] += 1
 
     def count_failure(self, code: int) -> None:
-        """Counts a connection that ended for a mistake of the peer, by its error code."""
+        """Increments the counter for the error code with which we closed a misbehaving peer's connection."""
         self.count(_KIND_OF_CODE.get(code, "protocol_errors"))
 
 

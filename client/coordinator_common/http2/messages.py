@@ -28,7 +28,7 @@ def message_prefix(size_bytes: int) -> bytes:
 
 
 class MessageReader:
-    """Splits the bytes of one call into messages, in time proportional to the bytes, however small the pieces are."""
+    """Splits a call's byte stream into gRPC messages. It takes linear time, even if the bytes arrive in tiny pieces."""
 
     __slots__ = ("_end", "_rest", "_size_max", "_wanted", "_window_bits")
 

@@ -124,7 +124,7 @@ class ServerConnection(Connection):
         if stream_id - self._last_stream_id > 2:
             self._gaps = (*self._gaps, (self._last_stream_id, stream_id))[-GAPS_MAX:]
         self._last_stream_id = stream_id
-        # Every block is decoded, as it may change the dynamic table.
+        # Decode the header block even if the request will be ignored, as it may change HPACK's dynamic table.
         try:
             block = self._block_reader.read_request(raw)
         except (Malformed, HeaderListTooLarge) as failure:

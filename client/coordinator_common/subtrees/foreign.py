@@ -46,7 +46,7 @@ def of_consul(text: str, prefix: bytes) -> Iterator[Item | None]:
     """Yields the keys of a Consul export, placed below `prefix`, where Consul's clients see them.
 
     It first yields None for each entry that it decodes, so that the caller can pause. As in `consul kv import`, the
-    last entry of a key wins.
+    last entry wins if a key appears several times.
     """
     try:
         entries = msgspec.json.decode(text, type=list[Raw] | None) or []

@@ -116,7 +116,7 @@ def _cells(text: _Text, encoded: _Text) -> list[str]:
 
 
 class ExportReader:
-    """Reads one export in either format, or a file of Consul or etcd. Methods raise InvalidDocument."""
+    """Reads an export in JSON lines or CSV, or an export from Consul or etcd. Methods raise InvalidDocument."""
 
     def __init__(self, lines: Iterable[str], consul_prefix: Callable[[], bytes]) -> None:
         """`lines` must include their `\\n`. `consul_prefix` is only called if the file is an export of Consul."""
@@ -135,7 +135,7 @@ class ExportReader:
         """The line number of the item that was read last. For a multi-line JSON document, it is the first line."""
 
     def items(self) -> Iterator[Item | None]:
-        """Yields the items, and None for other lines, so that the caller can pause."""
+        """Yields the exported keys and folders. Lines without an item yield None, so that the caller can pause."""
         try:
             for item in self._read():
                 if item is not None:
@@ -184,7 +184,7 @@ class ExportReader:
             else:
                 parts = [text]
                 if bare == "{":
-                    # An indented document ends with the bracket that is not indented.
+                    # This is pretty-printed JSON. Read up to the line that begins with its closing brace.
                     for _, more in numbered:
                         parts.append(more)
                         yield None

@@ -61,10 +61,12 @@ class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_
     """Consul's flags. If they are None, as in files of earlier releases, an existing key keeps its own flags."""
     lock_index: _Unsigned = 0
     sequence: Annotated[int, Meta(ge=0, le=10**10)] = 0
-    """For a folder, the next number that a put with `sequence` gets."""
+    """For a folder, the sequence number of the next sequential key that is created in it."""
     znode: ZnodeDetails | None = None
     author: str = ""
-    """The user who wrote the key. It is only set for keys, such as webhooks, that use that user's permissions.
+    """The user who wrote the key.
+
+    It is only set if the key defines something that runs with that user's permissions, such as a webhook.
 
     See `kinds.acts_for_author`.
     """
@@ -101,7 +103,7 @@ class Item(Struct, frozen=True, gc=False):
         return self.key, self.value is None
 
     def renamed(self, old: bytes, new: bytes) -> Item:
-        """Returns the item under the prefix `new` in place of `old`."""
+        """Returns a copy of the item whose key has the prefix `new` instead of `old`."""
         key = new + self.key[len(old) :]
         return Item(key, self.value, self.details, self.session, self.revision)
 

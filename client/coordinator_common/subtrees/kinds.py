@@ -1,4 +1,4 @@
-"""The kinds of keys, and what the tools that copy, move and restore keys do with each.
+"""Classifies keys (plain data, locks and so on), and defines which kinds may be copied, moved or restored.
 
 `TABLE` has a row for each kind. The server refuses any operation that the row forbids. The tools read the same row, so
 that they can leave a key out instead of being refused.
@@ -141,9 +141,9 @@ def _reserved(key: bytes) -> Kind:
 
 
 def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
-    """Returns whether the cluster acts on a key with the permissions of the user who wrote it.
+    """Returns whether a key defines something that runs with the permissions of the user who wrote the key.
 
-    Such a key would gain permissions if a more privileged user became its author by copying it.
+    If a more privileged user copied such a key, the copy would run with that user's wider permissions.
 
     This applies to webhooks, the records of machines, and instances with alias checks. It also applies to instances
     registered through Eureka, which can be listed under additional service names. An instance that can't be decoded

@@ -1,4 +1,4 @@
-"""Converts items to and from the protobuf messages of the service `coordinator.v1.Subtrees`."""
+"""Converts keys and folders (`Item`) to and from the protobuf messages of the service `coordinator.v1.Subtrees`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from coordinator_common.subtrees.items import Item, decode_details, encode_detai
 
 
 def message_of(item: Item) -> pb.SubtreeItem:
-    """Returns the message for an item."""
+    """Converts an `Item` to its protobuf message."""
     return pb.SubtreeItem(
         key=item.key,
         value=item.value,
@@ -19,6 +19,6 @@ def message_of(item: Item) -> pb.SubtreeItem:
 
 
 def item_of(message: pb.SubtreeItem) -> Item:
-    """Returns the item in a message. Raises ValueError."""
+    """Converts a protobuf message to an `Item`. Raises ValueError."""
     value, details = None if message.folder else message.value, decode_details(message.details)
     return Item(message.key, value, details, message.session, message.mod_revision)

@@ -1,4 +1,7 @@
-"""Decides which keys an import or a copy may delete because its source lacks them, for `coordctl` and the HTTP API."""
+"""Limits the key range in which an import or a copy may delete keys that are missing from its source.
+
+Both `coordctl` and the HTTP API use this module.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ Users may give them by accident, because `$NAME` and `$NAME/` expand to them if 
 
 @dataclass
 class Coverage:
-    """The evidence in an export file, of any format, about which range of keys was exported."""
+    """Collects facts from an export file in order to infer which key prefix was exported."""
 
     stated: bytes | None = None
     """The prefix that the file says it covers completely, or None if the file doesn't say."""
@@ -28,14 +31,14 @@ class Coverage:
     """Whether the file has at least one key that an import does not leave out (see `kinds.copy_of`)."""
 
     def note(self, item: Item) -> None:
-        """Takes the next item of the file into account."""
+        """Updates `common` and `copies_keys` with the next item of the file."""
         self.common = common_start(item.key, item.key if self.common is None else self.common)
         self.copies_keys = self.copies_keys or not (item.is_folder or copy_of(item) is None)
 
     def reach(
         self, prefix: bytes, selected: bytes | None = None, *, renamed: bool = False
     ) -> bytes | None:
-        """Returns the part of `prefix` in which keys that the file lacks may be deleted.
+        """Returns the prefix, within `prefix`, under which the import may delete keys that are not in the file.
 
         Returns None if no key may be deleted.
 
@@ -63,7 +66,7 @@ class Coverage:
 
 
 def in_consul(name: bytes, consul_prefix: bytes) -> bytes:
-    """Converts a key or prefix that a user gives for the import of a Consul file to the key in this cluster.
+    """Converts a user's key or prefix argument to the key in this cluster, when importing a Consul export.
 
     A name without a leading slash is a key of Consul, so it is put below `consul_prefix` unless it already begins with
     that prefix.
