@@ -36,8 +36,9 @@ def main() -> None:
         from coordctl.commands import root
         from coordctl.options import StandardError
 
-        # Import the requested command here too. It is taken to be the first argument that matches a command's name. If
-        # that argument is really an option's value, the right command is imported later.
+        # Import the requested subcommand now, so that its import also runs under `quick_imports`. It is taken to be the
+        # first argument that matches a command's name. If that argument is really an option's value, the right command
+        # is imported later.
         root.commands.get(next((word for word in sys.argv[1:] if word in root.commands), ""))
 
     signal.signal(signal.SIGINT, interrupted)
@@ -45,7 +46,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Characters that the locale can't encode are escaped instead of raising an error.
         sys.stdout.reconfigure(errors="backslashreplace")
-    # The library's warnings may quote untrusted text, so print them with the same escaping as errors.
+    # The client library's warnings may quote untrusted text, so print them with the same escaping as errors.
     logging.lastResort = StandardError(logging.WARNING)
     # On Windows, click would replace `*`, `~` and `$NAME` in keys and values, even in quoted ones.
     root(prog_name="coordctl", windows_expand_args=False)

@@ -313,7 +313,7 @@ def get_role(name: str) -> None:
 
 
 def typed_services(keys: dict[str, Any]) -> dict[str, str]:
-    """Maps the portable (normalized) name of each service in --register and --discover to the name as typed."""
+    """Returns the service names as typed in --register and --discover, keyed by their normalized forms."""
     return {portable_service(name): name for name in (*keys["register"], *keys["discover"])}
 
 

@@ -30,7 +30,7 @@ def text(value: str) -> str:
 
 
 def number(value: str | int) -> int:
-    """Returns a revision, an id or a limit: a whole number from 0 to 2^63 - 1."""
+    """Parses an argument, such as a revision, an id or a limit, as a whole number from 0 to 2^63 - 1."""
     try:
         found = int(value)
     except ValueError:
@@ -43,7 +43,7 @@ def number(value: str | int) -> int:
 
 
 def percent(value: str | float) -> float:
-    """Returns a number from 0 to 100, which may end with a percent sign."""
+    """Parses a percentage from 0 to 100. The argument may end with a percent sign."""
     try:
         found = float(str(value).strip().removesuffix("%"))
     except ValueError:
@@ -56,7 +56,7 @@ def percent(value: str | float) -> float:
 
 
 def session_id(value: str | int) -> int:
-    """Returns the id of a session, which is negative for some leases of etcd clients."""
+    """Parses a session id. Negative ids are allowed, because the id of an etcd client's lease can be negative."""
     text = str(value)
     return -number(text[1:]) if text.startswith("-") else number(text)
 

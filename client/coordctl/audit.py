@@ -31,7 +31,7 @@ _PERIOD = re.compile(r"(\d{1,9})([smhd])")
 
 
 class Found(NamedTuple):
-    """An entry, and the node that wrote it."""
+    """An audit log entry, and the node that wrote it."""
 
     node: str
     entry: pb.AuditEntry

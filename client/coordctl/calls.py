@@ -9,7 +9,7 @@ from coordinator_client._model.calls import Method, Reply, Request
 def ask(
     client: Client, method: Method[Request, Reply], request: Request, *, safe: bool = True
 ) -> Reply:
-    """Makes a call. Raises CoordinatorError.
+    """Calls a gRPC method over the client's connection, and returns the reply. Raises CoordinatorError.
 
     `safe` means that the call may be retried, because a retry gets the same reply. If it is False, a lost reply raises
     OutcomeUnknown.

@@ -112,7 +112,7 @@ def list_revoked() -> None:
 
 
 def _read(file: Path) -> tuple[Identity, bytes]:
-    """Returns the identity and the PEM text of the first certificate in a file."""
+    """Returns the identifying data (such as id and name) and the PEM text of the first certificate in a file."""
     with file.open("rb") as opened:
         content = opened.read(FILE_SIZE_BYTES_MAX)
     try:
@@ -199,7 +199,7 @@ def _key(id: str) -> bytes:
 
 
 def _may_check(vitals: Vitals | None) -> bool:
-    """Returns False if a member is known to require certificates from neither clients nor peers."""
+    """Returns whether a member may be verifying client or peer certificates. Returns True if that is unknown."""
     return vitals is None or not vitals.complete or not files_of(vitals).keys().isdisjoint(TRUSTING)
 
 

@@ -119,11 +119,11 @@ class _Commands(UserDict[str, Any]):
 
 
 class _ByTask(KnowsHabits, ErrorExits):
-    """Lists the commands by task in the help."""
+    """A command group whose help lists the commands under the headings in `TASKS`."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
-        # Keep the usual heading, because programs that parse the help look for the commands below it.
+        # Keep click's usual heading "Commands", because programs that parse the help look for the commands below it.
         formatter.write_paragraph()
         formatter.write_heading("Commands")
         for heading, names in TASKS.items():

@@ -48,7 +48,7 @@ def _from_cluster(find: Find) -> Complete:
 
 @_from_cluster
 def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
-    """Returns the keys that begin with what was typed, up to the next slash."""
+    """Returns the keys that begin with `typed`, each cut off after the next slash, as in file name completion."""
     prefix, ends_at = os.fsencode(typed), monotonic() + TIMEOUT_S
     found: dict[bytes, bytes] = {}  # Maps each candidate to the first key that starts with it.
     after, more = b"", True
@@ -88,7 +88,7 @@ def services(client: Client, context: click.Context, typed: str) -> Iterable[str
 
 @_from_cluster
 def instances(client: Client, context: click.Context, typed: str) -> Iterable[str]:
-    """Returns the ids of the instances of the service in the argument `service`."""
+    """Returns the instance ids of the service that was already typed on the command line."""
     return [each.id for each in client.instances(context.params["service"] or "", local=True)]
 
 

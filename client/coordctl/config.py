@@ -232,7 +232,10 @@ def _written(key: str, revision: int) -> None:
 
 
 def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
-    """Reads and checks a document. Returns `place` with the format filled in, and the text. Raises InvalidArgument."""
+    """Reads and validates a configuration file. Raises InvalidArgument.
+
+    Returns `place` (where the document will be stored) with the file's format filled in, and the file's text.
+    """
     place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
     if place.format not in FORMATS:
         raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
@@ -243,7 +246,7 @@ def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
 
 
 def _read_schema(file: BinaryIO) -> str:
-    """Returns the text of a schema, decoded from the file's encoding. Raises InvalidArgument."""
+    """Reads a JSON Schema file and decodes it to text. Raises InvalidArgument."""
     try:
         return decode(file.read())
     except InvalidDocument as error:

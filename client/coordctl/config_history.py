@@ -40,7 +40,10 @@ _document_option = click.option(
 def _read(
     client: Client, application: str, document: bytes | None, revision: int = 0
 ) -> tuple[KeyValue, ...]:
-    """Returns all keys of an application, or one document. Raises Compacted if a version is no longer kept."""
+    """Reads an application's configuration keys at `revision`, or only the key `document` if that is given.
+
+    Raises Compacted if the cluster no longer keeps a requested version.
+    """
     key, prefix = document or prefix_of(application), document is None
     found = client.range(key, prefix=prefix, revision=revision)
     if not found.more:
@@ -186,7 +189,8 @@ def rollback(application: str, revision: int, document: bytes | None) -> None:
         now = _read(client, application, document)
         sessions = {kv.key: kv.session for kv in now}
         then = _read(client, application, document, revision)
-        # Skip deleted documents that had a session: they would be restored without it, and never expire.
+        # Don't restore a deleted document that was attached to a session (a lease). It would come back without the
+        # session, and so would never expire.
         lasting = [kv for kv in then if not kv.session or kv.key in sessions]
         changes = differences(_entries(now), _entries(lasting))
         operations = [

@@ -96,7 +96,7 @@ def _run_editor(file: Path) -> None:
         )
     editor = editor or "vi"
     with left_to_child():
-        # As in git, the variable is a shell command, such as `code --wait`.
+        # As in git, $VISUAL or $EDITOR holds a shell command, such as `code --wait`.
         if sys.platform == "win32":
             code = subprocess.call(f'{editor} "{file}"', shell=True)
         else:

@@ -70,7 +70,10 @@ def put_keeping_session(
 
 
 def report_session(name: bytes, session: int | None) -> None:
-    """Says which session a written key has kept, if any. `session` is None if the user may not read the key."""
+    """Tells the user that the key just written is still attached to a session, if it is.
+
+    `session` is None if the user may not read the key. A warning then says that the key has lost any session it had.
+    """
     if session is None:
         warn(f"you may not read {output.key(name)}: if it had a session, it has none any more")
     elif session:
@@ -93,7 +96,7 @@ def commit_with_warnings(client: Client, nested: Nested) -> TxnResult:
 
 
 def _plain_puts(nested: Nested, result: TxnResult | None = None) -> Iterator[bytes]:
-    """Yields the keys of the puts without `session`. If `result` is given, only executed puts count."""
+    """Yields the key of each put in a transaction that names no session. With `result`, skips puts that did not run."""
     operations = (*nested.then, *nested.otherwise)
     if result is not None:
         operations = tuple(nested.then if result.succeeded else nested.otherwise)

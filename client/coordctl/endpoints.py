@@ -14,7 +14,7 @@ ResultT = TypeVar("ResultT")
 
 
 def compare_endpoints(client: Client, timeout_s: float) -> str:
-    """Returns a message if the endpoints serve different clusters. A node without a majority is ignored."""
+    """Returns an error message if the endpoints belong to different clusters. Ignores nodes that have no quorum."""
     connection, endpoints = client._connection, client.endpoints
     if len(endpoints) == 1:
         return ""

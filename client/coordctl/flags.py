@@ -72,7 +72,7 @@ from coordinator_common.printing import json_text
 
 PART_FLAGS = 50
 PART_SIZE_BYTES = 1024 * 1024
-"""The limits for each transaction of an import that is too large for one request."""
+"""An import that is too large for one request is split into transactions of at most this many flags and bytes."""
 DAY_S = 86_400
 ON_OFF: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 """The default definition of a new flag."""
@@ -84,7 +84,7 @@ def flag() -> None:
 
 
 def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
-    """Returns the readable keys with a prefix. Raises PermissionDenied if the user may read no key there."""
+    """Returns the keys under `prefix` that the user may read. Raises PermissionDenied if all access there is denied."""
     try:
         return list(client.range_all(prefix, prefix=True))
     except PermissionDenied:
@@ -106,7 +106,7 @@ def read_flags(client: Client) -> FlagTable[KeyValue]:
 
 
 def read_flag(name: str) -> Flag:
-    """Returns a flag; raises NotFound."""
+    """Reads a feature flag from the cluster. Raises NotFound if it does not exist."""
     with options().connect() as client:
         table, _ = find_flag(client, name)
     report_fault(name, table.faults.get(name))
@@ -203,7 +203,11 @@ def list_flags(stale: float | None) -> None:
 
 
 def is_stale(client: Client, found: Flag, evaluated_s: float | None, before_s: float) -> bool:
-    """Returns whether a flag is unchanged since `before_s`, and is either constant or unused since then."""
+    """Returns whether a flag can probably be deleted.
+
+    The flag must be unchanged since the Unix time `before_s`. It must also give all users the same value, or not have
+    been evaluated since that time.
+    """
     if not found.constant and (evaluated_s or 0.0) >= before_s:
         return False
     (last,) = client.history(ROOT + found.key, limit=1)
@@ -430,8 +434,8 @@ def delete(name: str) -> None:
 def import_flags(file: BinaryIO) -> None:
     """Imports the flags from FILE, which has flagd's format in JSON or YAML. Use - for standard input.
 
-    Existing flags with the same names are replaced, but switched-off flags stay off and stopped schedules stay stopped.
-    Parts of the file that are not imported are listed on standard error.
+    Existing flags with the same names are replaced, but switched-off flags stay off and stopped rollout schedules stay
+    stopped. Parts of the file that are not imported are listed on standard error.
     """
     try:
         found = read_flagd(file.read())
@@ -521,7 +525,7 @@ def put_if_unchanged(
 
 
 def checked_parts(client: Client, puts: Sequence[Put]) -> list[list[Put]]:
-    """Splits flags that are too large for one request into parts. Raises an error if the cluster would refuse one."""
+    """Splits the puts into batches that each fit in one request. Raises an error if the cluster would refuse one."""
     parts: list[list[Put]] = [[]]
     size_bytes = 0
     for each in puts:

@@ -23,7 +23,7 @@ from coordinator_common.diagnosis.rules import Diagnosis, Finding, summarize
 
 STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
 STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
-"""The checks whose findings `status` prints, because they explain its table."""
+"""The `doctor` checks whose findings `status` also prints, because they help to interpret the table of members."""
 STYLES = {"critical": "bold red", "warning": "yellow", "info": "", "ok": "green"}
 
 EXIT_CODES = {"ok": 0, "warning": 1, "critical": 2}
@@ -163,7 +163,10 @@ def doctor() -> None:
 
 
 def without_members(answers: list[Answer]) -> Diagnosis:
-    """Returns the diagnosis "no node answers". Raises CoordinatorError instead if a node answered or refused."""
+    """Returns the diagnosis "no node answers", for use when the list of members could not be fetched.
+
+    Raises CoordinatorError instead if some node did answer, even if only with an error.
+    """
     for each in answers:
         if isinstance(each.status, MemberStatus):
             raise errors.Unavailable(f"{each.address} did not list the members in time: try again")

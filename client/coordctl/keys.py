@@ -41,7 +41,10 @@ from coordinator_common.printing import visible
 from coordinator_common.subtrees.reach import EVERYTHING
 
 PAGE_KEYS_MIN = 256
-"""The number of keys in the first page. Pages grow to PAGE_KEYS_MAX while their values stay below PAGE_SIZE_BYTES."""
+"""The number of keys that a prefix listing fetches in its first request.
+
+Later requests fetch more keys, up to PAGE_KEYS_MAX, as long as the values of a page stay below PAGE_SIZE_BYTES.
+"""
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
@@ -412,7 +415,10 @@ def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> N
 def delete_in_parts(
     client: Client, key: bytes, prefix: bool, prev: bool
 ) -> tuple[DeleteResult, list[int]]:
-    """Returns the result and each part's revision. After a failure, prints how to undo the completed parts."""
+    """Deletes keys in batches, and returns the overall result and the revision of each batch.
+
+    After a failure, prints the command that undoes the completed batches.
+    """
     revisions, deleted = list[int](), 0
     try:
         # Postpone Ctrl-C until the reply arrives, because `undo` needs the revision in that reply.

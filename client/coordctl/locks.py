@@ -135,8 +135,8 @@ def lock(
             )
             held = still_held(wanted)
             code = child.run() if held else EXIT_FAILED
-            # Check `cut_short` too: after the command was terminated, a late keep-alive reply can make the lock count
-            # as held again.
+            # Treat the lock as lost if the command was terminated early (`cut_short`). `still_held` alone is not
+            # enough, because a late keep-alive reply can make it return True again.
             held = held and not child.cut_short and still_held(wanted)
         finally:
             released = wanted.release()
@@ -161,7 +161,7 @@ def _require_program(program: str) -> None:
 
 
 def _acquire_or_skip(hold: MinimumHold) -> None:
-    """Acquires the lock for its minimum time, or exits with EXIT_SKIPPED if it is taken."""
+    """Acquires the lock for the duration of --hold-at-least, or exits with EXIT_SKIPPED if it is taken."""
     try:
         hold.acquire()
     except errors.LockTaken as error:
@@ -170,7 +170,7 @@ def _acquire_or_skip(hold: MinimumHold) -> None:
 
 
 def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
-    """Like `Lock.acquire`, but joins the queue again if its place is lost, as in an outage."""
+    """Like `Lock.acquire`, but starts waiting again if it loses its place in the lock's queue, as in an outage."""
     began_s, left_s, pauses, queued = time.monotonic(), wait_s, Backoff(1), False
     while left_s != 0 or not queued:
         try:

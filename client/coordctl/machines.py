@@ -27,7 +27,7 @@ def machine() -> None:
 @machine.command("list")
 @shared_options
 def list_machines() -> None:
-    """Lists the machines on which instances run."""
+    """Lists the machines on which service instances run."""
     request, found = registry_pb2.MachineListRequest(), list[registry_pb2.Machine]()
     with options().connect() as client:
         while True:
@@ -119,7 +119,7 @@ def show_instances(
     fields: tuple[str, ...],
     names: ServiceNames,
 ) -> None:
-    """Prints instances as a table, or as a part of a JSON document. The first of the fields is the service."""
+    """Prints service instances as a table, or inside a JSON document. `fields` must begin with the service's name."""
     rows = [[getattr(each, name) for name in fields] for each in instances]
     printer = options().printer
     if printer.as_json:

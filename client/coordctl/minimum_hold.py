@@ -81,7 +81,7 @@ class MinimumHold:
         return self._prefix + f"{until.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%fZ}".encode()
 
     def _acquired_at(self) -> datetime:
-        """Returns the cluster's time at which the holder's key was written."""
+        """Returns when this process's lock key was written, according to the cluster's clock."""
         versions = self._client.history(self.lock.key, limit=1)
         if not versions or versions[0].time is None:
             raise errors.CoordinatorError(
@@ -96,7 +96,10 @@ class MinimumHold:
             return self._client._connection.call(calls.SESSION_OPEN, request, safe=True).id
 
     def _replace(self, overdue: Sequence[KeyValue], key: bytes, session: int) -> None:
-        """Deletes the overdue holds and writes the new one. Both are safe to repeat if a reply is lost."""
+        """Deletes the keys of expired holds and writes the new hold's key.
+
+        Both steps are safe to repeat if a reply is lost.
+        """
         pauses = Backoff(1)
         while maybe_held(self.lock):
             try:

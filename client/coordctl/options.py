@@ -125,7 +125,10 @@ def name_address(message: str) -> str:
 
 
 def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
-    """Returns an error's message with command-line option names. `waited_for` names the nodes that were called."""
+    """Returns an error's message, with the API's parameter names replaced by command-line options.
+
+    `waited_for` names the nodes that were called.
+    """
     message = str(error).replace("from 0 to ttl_s", "from 0 to --ttl")
     message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
     message = message.replace("in_parts=True deletes", "--in-parts deletes")
@@ -150,7 +153,7 @@ class Options:
     key_file: str | None = None
     server_name: str | None = None
     user: str | None = None
-    """NAME or NAME:PASSWORD."""
+    """The value of --user, in the form NAME or NAME:PASSWORD."""
 
     def __post_init__(self) -> None:
         self.endpoints, self._needs_tls = without_schemes(self.endpoints)
@@ -171,9 +174,9 @@ class Options:
     ) -> Client:
         """Returns a client that tries the endpoints in their order. `user` overrides the user in the options.
 
-        `may_ask` allows prompting for a missing password on a terminal. The client does not use numbered writes, which
-        let the cluster recognize a retried write. They need a session, and opening one costs too much for a command
-        that writes only once.
+        `may_ask` allows prompting for a missing password on a terminal. The client does not give its writes sequence
+        numbers, which would let the cluster recognize a retried write. Sequence numbers need a session, and opening one
+        costs too much for a command that writes only once.
         """
         endpoints = parse_endpoints(self.endpoints)
         if user is None:
@@ -225,7 +228,7 @@ def given_options() -> dict[str, Any]:
 
 
 def connection_words() -> list[str]:
-    """Returns the given connection options without the password, for printing a command for the same cluster."""
+    """Returns the connection options of this command line, without the password, for use in a suggested command."""
     given = given_options() | (
         {"user": options().credentials[0]} if "user" in given_options() else {}
     )
@@ -240,7 +243,10 @@ def printer() -> Printer:
 
 
 def options() -> Options:
-    """Returns the current options. The command line overrides the context, which overrides the environment."""
+    """Returns the shared options of this run of `coordctl`.
+
+    The command line overrides the connection settings saved by `coordctl context`, which override the environment.
+    """
     root = click.get_current_context().find_root()
     if not isinstance(root.obj, Options):
         given = dict(given_options())
@@ -361,7 +367,7 @@ class ErrorExits(click.Group):
         try:
             return super().invoke(context)
         except errors.CoordinatorError as error:
-            # The `Options` object is missing if the error came from loading the context.
+            # The `Options` object is missing if the error came from loading the saved connection settings.
             known = context.obj if isinstance(context.obj, Options) else None
             print_error(str(error) if known is None else error_message(error, known.endpoints))
             context.exit(exit_code(error))

@@ -66,7 +66,7 @@ class Printer:
     def json_list(
         self, name: str, items: Iterable[Json], rest: Callable[[], Mapping[str, Any]]
     ) -> None:
-        """Prints a document whose first field is a list, item by item; `rest` then returns the other fields."""
+        """Streams a JSON object: first the list `items` as the field `name`, then the fields that `rest()` returns."""
         opening = f"{{{json.dumps(name)}: ["
         before = opening
         for item in items:
@@ -92,7 +92,7 @@ class Printer:
             print(text, flush=True)
 
     def result(self, document: Mapping[str, Any], text: str) -> None:
-        """Prints what a command did: the document with `as_json`, else the text as one line."""
+        """Prints a command's result: `document` as JSON if `as_json` is set, and otherwise `text` as one line."""
         if self.as_json:
             self.json(document)
         else:
@@ -140,14 +140,15 @@ def text(value: bytes) -> str:
 
 
 def key(name: bytes) -> str:
-    """Returns a key, or a part of one, in the spelling that a shell and `coordctl` accept as an argument."""
+    """Returns a key or key segment as text, quoted where needed so that it can be pasted into a command line."""
     return spell_key(name)
 
 
 def name_json(name: bytes) -> str:
     """Returns a part of a key as a JSON string.
 
-    The name is quoted as by `key` if it is not UTF-8, or if it contains `$'` and could be mistaken for a quoted name.
+    The name gets shell quoting (`$'…'`) if it is not UTF-8, or if it contains `$'` and could be mistaken for a quoted
+    name.
     """
     try:
         plain = name.decode()

@@ -26,7 +26,10 @@ Span = tuple[bytes, bytes]
 
 
 def layout_of(client: Client) -> Layout:
-    """Returns the prefixes of the cluster's znodes and Consul keys. Release 0.2.0 does not report them."""
+    """Returns the key prefixes under which the cluster stores ZooKeeper znodes and Consul keys.
+
+    Nodes of release 0.2.0 do not report these prefixes.
+    """
     try:
         reports = [each.vitals.settings for each in examine(client).members if each.vitals]
     except errors.RequestRefused:  # Release 0.1.0 lacks this gRPC method.
@@ -35,7 +38,7 @@ def layout_of(client: Client) -> Layout:
 
 
 def needed_for(purpose: Purpose, name: str = "", layout: Layout = LAYOUT) -> list[Permission]:
-    """Returns the permissions for a purpose, which is an option such as `--app`. Raises InvalidArgument."""
+    """Returns the permissions that a shorthand option such as `--app NAME` stands for. Raises InvalidArgument."""
     return _permissions(purpose.grants(name, layout))
 
 
@@ -47,7 +50,10 @@ def _permissions(parts: held_purposes.Held) -> list[Permission]:
 
 
 def _held(permissions: Iterable[Permission]) -> dict[Keys, str]:
-    """Returns the permissions for single keys and for prefixes. Options such as `--app` never grant other ranges."""
+    """Maps each single key and each prefix in `permissions` to the access granted for it.
+
+    Other key ranges are left out, because options such as `--app` never grant them.
+    """
     return {
         Keys(each.key, bool(each.range_end)): each.access.value
         for each in permissions
@@ -79,7 +85,7 @@ def spell(
 ) -> Iterator[str]:
     """Yields the arguments of `role grant` for permissions, combined into options such as `--app` where possible.
 
-    `names` maps the portable names of services to the names to show.
+    `names` maps normalized service names to the names to show.
     """
     places = {each: place for place, each in enumerate(dict.fromkeys(permissions))}
     lines, left = [], set(places)
@@ -151,12 +157,15 @@ class Chosen:
     named: list[tuple[Purpose, str]]
 
     def layout(self, client: Client) -> Layout:
-        """Returns the prefixes of znodes and Consul keys. Asks the cluster only if a given option needs them."""
+        """Returns the key prefixes for ZooKeeper and Consul data.
+
+        Asks the cluster only if a given option needs them.
+        """
         patterns = "".join(part.pattern for purpose, _ in self.named for part in purpose.parts)
         return layout_of(client) if any(name in patterns for name in LAYOUT) else LAYOUT
 
     def permissions(self, layout: Layout) -> list[Permission]:
-        """Returns all named permissions, merged into one permission for each key range."""
+        """Returns all permissions given on the command line, merged into one permission for each key range."""
         found: dict[Span, Permission] = {}
         named = (each for purpose, name in self.named for each in needed_for(purpose, name, layout))
         for each in (*named, *self.plain):
@@ -191,7 +200,7 @@ class Chosen:
 
 
 def beyond(held: Iterable[Permission], named: Iterable[Permission]) -> list[Permission]:
-    """Returns the access that `held` grants and `named` does not, for the key ranges in `named`."""
+    """For each key range in `named`, returns any access (read or write) that `held` grants but `named` lacks."""
     before = {span_of(each): each.access.value for each in held}
     return [
         Permission(Access(lost), *span_of(each))

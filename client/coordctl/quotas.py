@@ -54,13 +54,13 @@ def size(value: str) -> int | str:
 
 
 def named(command: CommandT) -> CommandT:
-    """Adds the arguments that name a quota."""
+    """Adds the two arguments that identify a quota: the word `prefix` or `user`, and then that prefix or user name."""
     command = click.argument("name", type=arguments.key)(command)
     return click.argument("kind", type=click.Choice(("prefix", "user")))(command)
 
 
 def owner_of(kind: str, name: bytes) -> tuple[bytes, str]:
-    """Returns the prefix and the user of a quota. Only the part that `kind` names is set; the other is empty."""
+    """Returns `(prefix, "")` for a quota on a key prefix, or `(b"", user)` for a quota on a user."""
     if kind == "prefix":
         return name, ""
     return b"", arguments.text(name.decode(errors="surrogateescape"))
@@ -224,7 +224,10 @@ def top(sort: str, limit: int) -> None:
 
 
 def ask(client: Client, members: list[str]) -> dict[str, tuple[float, tuple[Usage, ...]]]:
-    """Returns when each member replied, and its usage. Warns about members that don't reply."""
+    """Maps each member's address to the time of its reply and the per-user resource usage that it reported.
+
+    Warns about members that don't reply.
+    """
     found = {}
     for address in members:
         try:

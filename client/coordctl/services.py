@@ -271,7 +271,7 @@ def announce_stop(registration: Registration) -> None:
     """
 
     def write() -> None:
-        # After an error, the registration writes the state in the background.
+        # Errors can be ignored, because the `Registration` object retries the write in the background.
         with contextlib.suppress(errors.CoordinatorError):
             registration.set_state(FINAL_DRAIN.status, FINAL_DRAIN.note)
 
@@ -299,7 +299,7 @@ def printing_client_logs() -> Iterator[None]:
 def checks_of(
     http: str | None, tcp: bool, grpc: str | None, pace: dict[str, Any]
 ) -> dict[str, Check]:
-    """Returns the requested health checks, each under the name of its kind."""
+    """Returns the health checks that the --check-* options ask for, keyed by "http", "tcp" or "grpc"."""
     checks: dict[str, Check] = {}
     if http is not None:
         checks["http"] = HttpCheck(http, **pace)
@@ -456,7 +456,7 @@ def removal_text(removal: Event) -> str:
 
 
 def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
-    """Yields the portable name and the id of each check that a client of Consul has registered."""
+    """Yields the normalized id and the original id of each health check registered through the Consul API."""
     match parse_object(definition):
         case {"interface": "consul", "own": {"checks": dict(checks)}}:
             for name, check in checks.items():
@@ -467,7 +467,7 @@ def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
 
 
 def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, ...]:
-    """Returns the table row of an instance. `names` maps the portable names of checks to the names to show."""
+    """Returns the table row of an instance. `names` maps normalized check names to the names to show."""
     checks = sorted(
         (names.get(name, name), check.status) for name, check in instance.checks.items()
     )
@@ -484,7 +484,7 @@ def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, 
 
 
 def state_word(instance: Instance) -> str:
-    """Returns the state of an instance, marked if its session expired and the cluster keeps it listed."""
+    """Returns an instance's status, with ",guarded" appended if it is kept listed although its session expired."""
     return instance.state.status + (",guarded" if instance.state.guarded else "")
 
 
@@ -513,7 +513,7 @@ def follow(client: Client, name: str | None, names: ServiceNames) -> Iterator[Ch
 
 
 def services_in(batch: EventBatch) -> set[str]:
-    """Returns the names of the services that have keys in a batch."""
+    """Returns the names of the services whose keys appear in a batch of watch events."""
     keys = [kv.key for kv in batch.kvs] + [event.key for event in batch.events]
     return {
         key.decode(errors="replace").removeprefix(ROOT).partition("/")[0]

@@ -35,7 +35,7 @@ class Ended(BaseException):
 
 @contextlib.contextmanager
 def handling(numbers: Iterable[int], handle: Callable[[int], object]) -> Iterator[None]:
-    """Calls `handle` with these signals until the end of the block.
+    """Installs `handle` as the handler of the signals `numbers` for the duration of the `with` block.
 
     Ignored signals stay ignored, so that child processes inherit that setting. Examples are SIGHUP under nohup, and
     SIGINT in background processes of a shell without job control.
@@ -60,7 +60,7 @@ def raising_on_signal() -> contextlib.AbstractContextManager[None]:
 
 @contextlib.contextmanager
 def dying_of_signal() -> Iterator[None]:
-    """If Ended or Ctrl-C ends the block, this process dies of that signal.
+    """Makes this process die of the original signal if the `with` block raises Ended or KeyboardInterrupt.
 
     A normal exit would tell the calling shell that Ctrl-C was handled, and the shell's script would continue.
     """
@@ -89,7 +89,7 @@ def all_blocked() -> Iterator[list[int]]:
 
 
 def never(seconds: float) -> bool:
-    """Sleeps and returns False: a condition that never holds."""
+    """Sleeps and returns False. As the condition of `wait_for_signal`, it lets only a signal end the wait."""
     time.sleep(seconds)
     return False
 

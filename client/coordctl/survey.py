@@ -28,7 +28,7 @@ ENDPOINTS_CHECK = "endpoints"
 
 @dataclass(frozen=True)
 class Answer:
-    """The reply, or the error, from one address."""
+    """The status that the node at one address returned, or the error that the request raised."""
 
     address: str
     status: MemberStatus | errors.CoordinatorError
@@ -90,7 +90,7 @@ def _foreign_nodes(
     answers: Sequence[Answer],
     endpoints: Sequence[str],
 ) -> dict[str, MemberStatus]:
-    """Returns the nodes that are not in the same cluster as `own`, by address.
+    """Returns, by address, the nodes that belong to another cluster than the node that gave the answer `own`.
 
     A node is only included if it is one of the endpoints, or has the id of a member.
     """
@@ -100,7 +100,8 @@ def _foreign_nodes(
     for each in answers:
         if isinstance(status := each.status, MemberStatus):
             listed = status.member_id in ids
-            # Fall back to the member id, because a cluster has no id until its first election.
+            # A cluster has no id until its first election. If a cluster id is missing, the node counts as part of our
+            # cluster if it is in our member list.
             same = status.cluster_id == own_id if status.cluster_id and own_id else listed
             if not same and (listed or each.address in endpoints):
                 found[each.address] = status
@@ -275,7 +276,7 @@ def _completeness(examination: Examination) -> tuple[int, bool]:
 
 
 def _without_examination(members: Sequence[Member]) -> Examination:
-    """Builds an examination from the member list alone, for a cluster that runs 0.1.0."""
+    """Builds an `Examination` without health reports from the member list. Release 0.1.0 has no such reports."""
     return Examination(
         leader=next((each.name for each in members if each.leader), ""),
         members=tuple(

@@ -38,11 +38,11 @@ DEPTH_MAX = 16
 
 
 class TransactionError(ValueError):
-    """The text is not a valid transaction; the message names the wrong part."""
+    """The text is not a valid transaction; the message says which part is invalid."""
 
 
 def parse(text: bytes) -> Nested:
-    """Returns the transaction of a JSON document; raises TransactionError."""
+    """Parses JSON text into a transaction. Raises TransactionError."""
     try:
         document = read_json(decode(text))
     except InvalidDocument as error:

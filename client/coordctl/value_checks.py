@@ -45,7 +45,7 @@ def require_editable(client: Client, key: bytes) -> None:
 
 
 def check(key: bytes, value: bytes) -> None:
-    """Raises InvalidArgument if the feature to which a key belongs can't use a value."""
+    """Raises InvalidArgument if `value` is invalid for what the key stores, such as a feature flag's definition."""
     try:
         if key.startswith(table.PREFIX):
             new_definition(table.name_of(key), _object(value))

@@ -96,7 +96,8 @@ def _credentials(tls: Tls | None) -> dict[str, Any]:
 def _uris(endpoints: Sequence[str], *, encrypted: bool) -> Sequence[str]:
     """Returns the server URIs for the bootstrap file.
 
-    A program falls back to the next URI only at startup, but fails over between the addresses of one URI at any time.
+    A gRPC client tries the next URI in the list only at startup. If a single URI holds several addresses, the client
+    can fail over between them at any time.
     """
     versions = {_ip_version(endpoint) for endpoint in endpoints}
     if len(endpoints) == 1 and versions == {None}:

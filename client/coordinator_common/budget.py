@@ -42,7 +42,7 @@ _current: ContextVar[Budget | None] = ContextVar("budget", default=None)
 
 @contextmanager
 def limited(steps: int) -> Iterator[Budget]:
-    """Gives a budget to all calls of `spend` in a block, for work that is spread over many modules."""
+    """Limits all calls of `spend` inside the `with` block to `steps` in total, without passing a `Budget` around."""
     budget = Budget(steps)
     token = _current.set(budget)
     try:

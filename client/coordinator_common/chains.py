@@ -2,8 +2,8 @@
 
 OpenSSL verifies the peer's certificate in each full handshake. This module applies the same rules where there is no
 such handshake: when a program loads its own certificate files, when a TLS session is resumed, and when certificates are
-checked for warnings. As in etcd, every certificate in a CA file is a trust anchor. `Authorities.up_to_roots` describes
-the one exception.
+inspected in order to warn about problems. As in etcd, every certificate in a CA file is a trust anchor.
+`Authorities.up_to_roots` describes the one exception.
 
 A parameter named `shown` holds the certificates that a program presents in a handshake, with its own certificate first.
 """
@@ -69,7 +69,7 @@ class Authorities:
         return certificate.issuer == issuer.subject and self.is_signed_by(certificate, issuer)
 
     def chain_of_peer(self, shown: Chain) -> list[Certificate]:
-        """Returns the chain that a handshake verifies."""
+        """Builds the chain that a TLS handshake would verify for a peer that presents the certificates `shown`."""
         chain = self.chain_of(shown)
         if self.up_to_roots and chain and chain[-1] not in self.rootless:
             return self.extended(chain)
@@ -142,7 +142,7 @@ class Authorities:
         return next(filter(None, faults), "")
 
     def fault(self, purposes: Sequence[Purpose]) -> str:
-        """Returns why no peer would be accepted, or an empty string if at least one of the CAs is usable."""
+        """Returns an error message if all CAs in the file are unusable (for example expired), else an empty string."""
         faults = [self._fault_of_trusted(each, purposes) for each in self.certificates]
         return faults[0] if faults and all(faults) else ""
 
@@ -179,12 +179,12 @@ class Authorities:
 
 
 def as_sent(shown: Chain) -> list[Certificate]:
-    """Returns the chain in a certificate's file without its root, because peers use their own copy of the root."""
+    """Builds a chain from `shown` alone. The root CA is left out, because peers use their own copy of it."""
     return Authorities().chain_of([*shown[:1], *(each for each in shown[1:] if not each.is_root)])
 
 
 def fault_of(chain: Chain, purposes: Sequence[Purpose] = ()) -> str:
-    """Returns why a chain can't be used now for all of these purposes, or an empty string if it can."""
+    """Returns why a chain is invalid now or for one of `purposes` (key usages), or an empty string if it is valid."""
     return next(iter(_faults(chain, purposes)), "")
 
 

@@ -1,4 +1,4 @@
-"""Parses and validates the health checks in the definition of an instance (docs/reference/keys.md has the fields).
+"""Parses and validates the health checks of a service instance (docs/reference/keys.md has the fields).
 
 Any client can store an invalid definition, so each error has a message that is meant for users. The client library
 applies the same validation when a program declares a check.
@@ -73,7 +73,7 @@ class HttpTarget(msgspec.Struct, frozen=True):
         return host if self.port == (443 if self.tls else 80) else f"{host}:{self.port}"
 
     def expects(self, code: int) -> bool:
-        """Returns whether a status code passes."""
+        """Returns whether an HTTP status code is among the codes that the check accepts as healthy."""
         for part in self.status.split(","):
             first, _, last = part.partition("-")
             if int(first) <= code <= int(last or first):
@@ -82,7 +82,7 @@ class HttpTarget(msgspec.Struct, frozen=True):
 
 
 class TcpTarget(msgspec.Struct, frozen=True):
-    """An address that must accept a connection."""
+    """The address that a TCP health check connects to."""
 
     host: str
     port: int
@@ -106,14 +106,14 @@ class Alias(msgspec.Struct, frozen=True):
 
     node: str
     id: str
-    """The portable id of the instance. It is empty if the check copies the health of the machine `node` itself."""
+    """The service instance's normalized id. It is empty if the check copies the health of the machine `node` itself."""
 
 
 Target = HttpTarget | TcpTarget | GrpcTarget
 
 
 class Check(msgspec.Struct, frozen=True):
-    """A valid check."""
+    """The parsed and validated definition of a health check."""
 
     target: Target | None
     """The target that the nodes probe.
@@ -130,7 +130,10 @@ class Check(msgspec.Struct, frozen=True):
     """Whether the check may connect to a loopback address of the node that runs it."""
     alias: Alias | None = None
     failures_before_warning: int = 0
-    """The number of failures after which a passing check becomes `warning`. 0 means that it skips `warning`."""
+    """The number of failures after which a passing check becomes `warning`.
+
+    0 means that a failing check goes straight to `critical`.
+    """
 
 
 def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_min: int) -> Check:

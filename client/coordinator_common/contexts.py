@@ -82,7 +82,7 @@ def find_context(chosen: str) -> Context:
 
 
 def chosen_context(chosen: str = "", *, has_endpoints: bool = False) -> Context:
-    """Returns the context that applies. If no endpoints are configured, the result has the default endpoints.
+    """Returns the context to connect with. If no endpoints are configured, the result has the default endpoints.
 
     `has_endpoints` says that the caller was given endpoints explicitly. The current context applies only if neither the
     caller nor the environment gives endpoints. Given endpoints may belong to another cluster, which must not receive

@@ -220,7 +220,7 @@ def push(
 def _changed_files(
     folder: Folder, matches: Mapping[PurePosixPath, Match], stored: Stored, label: str
 ) -> list[Change]:
-    """Returns the files that differ from their documents; ends the command if any of them is invalid."""
+    """Returns a change for each file that differs from the cluster's copy. Ends the command if one is invalid."""
     documents = stored.documents(label)
     changes, faults = [], []
     for path, match in matches.items():
@@ -279,7 +279,7 @@ def _without_files(
 
 
 def _review(client: Client, changes: Collection[Change], stored: Stored, dry_run: bool) -> None:
-    """Prints warnings; ends the command if a document violates its schema."""
+    """Prints warnings about the planned changes. Ends the command if a document violates its JSON Schema."""
     after: dict[str, dict[bytes, bytes]] = defaultdict(dict)
     for key, value in (stored.entries | {each.key: each.after for each in changes}).items():
         if value is not None and (place := place_of(key.removesuffix(NEXT.encode()))):
@@ -312,7 +312,8 @@ def _commit(
             before = stored.kvs.get(change.key)
             operations[change.key] = Put(change.key, change.after, before.session if before else 0)
             continue
-        # Also delete the document's rollout, which would otherwise continue without the document.
+        # Also delete the new version that is being rolled out, if any. Otherwise the rollout would continue without the
+        # document.
         for key in {change.key, change.key + NEXT.encode()} & stored.kvs.keys():
             operations[key] = Delete(key)
     unchanged = [

@@ -16,7 +16,7 @@ from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.files import private
 
 UNMENTIONED = ("*.md", "readme*", "license*", "codeowners")
-"""Patterns for files that are obviously not documents, and are skipped without a warning."""
+"""Patterns for files that are obviously not configuration files, and are skipped without a warning."""
 
 
 @dataclass
@@ -27,9 +27,9 @@ class Folder:
     patterns: Sequence[str] = ()
     """The `--exclude` patterns, which match names or paths to ignore."""
     files: dict[PurePosixPath, bytes] = field(default_factory=dict)
-    """The documents, by their paths below `root`."""
+    """The content of each configuration file, keyed by its path relative to `root`."""
     skipped: list[PurePosixPath] = field(default_factory=list)
-    """The paths that were skipped because they are not documents."""
+    """The paths that were skipped because they are not configuration files."""
     links: list[PurePosixPath] = field(default_factory=list)
     """Links to folders, which are not followed."""
     excluded: list[PurePosixPath] = field(default_factory=list)
@@ -43,7 +43,7 @@ class Folder:
         )
 
     def names(self, applications: Collection[str]) -> dict[PurePosixPath, set[str]]:
-        """Returns the declared application names for each file: `applications` and its `spring.application.name`."""
+        """Maps each file to the names in `applications` plus any `spring.application.name` that the file sets."""
         return {path: {*applications, *self._declared(path)} for path in self.files}
 
     def _declared(self, path: PurePosixPath) -> list[str]:
@@ -54,7 +54,7 @@ class Folder:
         return [str(name) for part in parts if (name := part.get("spring.application.name"))]
 
     def check_writable(self, path: PurePosixPath) -> None:
-        """Raises OSError if a file would lie outside the folder, or would replace a link or a non-document."""
+        """Raises OSError if `path` leads outside the folder, or is a symlink or an existing non-configuration file."""
         target = self.root / path
         if not target.parent.resolve().is_relative_to(self.root.resolve()):
             raise OSError(errno.EINVAL, "a link leads out of the folder", str(target))
@@ -73,7 +73,7 @@ class Folder:
 
 
 def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
-    """Returns the documents in a folder and below it, apart from hidden ones. Raises OSError.
+    """Reads the configuration files in a folder and its subfolders, except hidden files. Raises OSError.
 
     `excluded` has the patterns of the names and paths to ignore.
     """

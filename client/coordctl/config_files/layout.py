@@ -23,7 +23,7 @@ USUAL_PROFILES = frozenset(
     {DEFAULT_PROFILE, "dev", "development", "local", "test", "qa", "uat", "stage", "staging"}
     | {"preprod", "prod", "production"}
 )
-"""Names that are treated as profiles without further evidence."""
+"""Common profile names. They are recognized in a path even if no other file or stored document uses them."""
 NEUTRAL_FOLDERS = frozenset({"config", "configs", "shared", "common", "src", "main", "resources"})
 """Common folder names that are never taken for the name of an application."""
 OTHER_TOOLS = (
@@ -55,7 +55,7 @@ class Match:
 
     place: Place
     guessed: bool = False
-    """Whether the file name is ambiguous, and no evidence confirms this reading."""
+    """Whether the application and profile in `place` had to be guessed from an ambiguous file name."""
 
 
 def format_of(path: PurePosixPath) -> str:
@@ -77,9 +77,9 @@ def possible_applications(path: PurePosixPath) -> set[str]:
 
 
 def shows_application(path: PurePosixPath, place: Place) -> bool:
-    """Returns whether a file proves that the pushed folder manages the application `place.application`.
+    """Returns whether a file's path clearly identifies `place.application` as the application it belongs to.
 
-    For example, `orders-api.yml` is no proof for the application `orders`, which may belong to another team.
+    For example, `orders-api.yml` does not clearly identify the application `orders`, which may belong to another team.
     """
     return place.profile in USUAL_PROFILES or _certain_owner(path) is not None
 
@@ -112,7 +112,7 @@ def match_files(
 def _implied_applications(
     certain: Mapping[PurePosixPath, Owner | None], profiles: Collection[str]
 ) -> set[str]:
-    """Returns the names that have both a file of their own and a file for a known profile.
+    """Returns each NAME for which there is both a file `NAME.*` and a file `NAME-PROFILE.*` with a known profile.
 
     For example, `orders-api-prod.yml` shows that `orders-api.yml` is the file of an application.
     """
@@ -132,7 +132,7 @@ def _likely_owner(
     applications: Collection[str],
     profiles: Collection[str],
 ) -> tuple[Owner, bool]:
-    """Returns the reading of a file name that has the best evidence, and whether that reading is a guess."""
+    """Splits a file name into the most likely application and profile. Also returns whether that is a guess."""
     splits = _splits(stem)
     whole_name, *hyphenated = splits
     for each in splits:
@@ -167,7 +167,11 @@ def _splits(stem: str) -> list[Owner]:
 
 
 def _certain_owner(path: PurePosixPath) -> Owner | None:
-    """Returns the owner of a file that is named `application…`, or lies in the folder of its application."""
+    """Returns a file's application and profile if its path leaves no doubt about them, and otherwise None.
+
+    There is no doubt if the file is named `application…`, or if it is in an application's folder and is named after
+    that application or a common profile.
+    """
     general = USUAL_PROFILES | NEUTRAL_FOLDERS
     folders = [unquote(name) for name in path.parts[:-1] if name not in general]
     home = folders[-1] if folders else SHARED
@@ -188,8 +192,6 @@ def name_files(
     The paths are chosen so that a later push maps each file back to its document, in this cluster or in an empty one.
     Files go into the top folder. If a name would be ambiguous there, the application gets a subfolder. `beside` has the
     existing files.
-
-    The paths are in the top folder, unless a name could be misread there. `beside` has the existing files.
     """
     unclear: set[str] = set()
     while True:

@@ -10,7 +10,7 @@ from coordinator_client import Client, KeyValue, NotFound, PermissionDenied
 from coordinator_common.configuration.keys import ROOT, Place, place_of, prefix_of
 
 SCHEMAS = "/system/schemas"
-"""The key of a schema is this prefix followed by the key of its document."""
+"""A configuration document's JSON Schema is stored under this prefix followed by the document's key."""
 
 
 @dataclass
@@ -23,7 +23,7 @@ class Stored:
 
     @property
     def entries(self) -> dict[bytes, bytes]:
-        """The keys with their values."""
+        """The value of each key in `kvs`, without metadata such as revisions."""
         return {key: kv.value for key, kv in self.kvs.items()}
 
     def documents(self, label: str) -> dict[Place, KeyValue]:
@@ -41,7 +41,8 @@ class Stored:
 def read_stored(client: Client, applications: Collection[str]) -> Stored:
     """Returns all stored configuration.
 
-    If the user may not read all of it, this reads `applications` and the applications that the user's roles name.
+    If the user may not read all of it, this reads `applications` and the applications that appear in the user's
+    permissions.
     """
     with contextlib.suppress(PermissionDenied):
         return Stored({kv.key: kv for kv in client.range_all(ROOT, prefix=True)})
@@ -70,7 +71,7 @@ def _granted(client: Client) -> set[str]:
 
 
 def read_schemas(client: Client, applications: Iterable[str]) -> dict[bytes, bytes] | None:
-    """Returns the schemas of applications by the keys of their documents; None if the user may not read them."""
+    """Maps the keys of configuration documents to their JSON Schemas. Returns None if the user may not read these."""
     for prefixes in ([ROOT], map(prefix_of, sorted(applications))):
         with contextlib.suppress(PermissionDenied):
             return {

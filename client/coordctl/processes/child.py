@@ -2,8 +2,8 @@
 
 The command normally stays in the caller's process group, so that the terminal and the shell treat it as they would
 without coordctl. It gets a process group of its own, which `job_control.py` manages, in three cases: if an interactive
-shell would have given it one, if SIGTERM must be delayed (as for a drain), or if the system has no other way to find
-the command's children.
+shell would have given it one, if SIGTERM must be delayed (for example while a service instance finishes its work), or
+if the system has no other way to find the command's children.
 """
 
 from __future__ import annotations
@@ -99,9 +99,9 @@ class Child:
         process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGTERM
         `notice_s` seconds before the deadline.
 
-        A daemon is a process in another session whose parent has ended. It outlives the command, unless `kill_daemons`
-        is set, `may_run` has returned False, or this process was told to stop while the daemon ran. Surviving daemons
-        are listed in a warning that begins with `daemon_warning`.
+        A daemon is a process in another Unix session whose parent has ended. It outlives the command, unless
+        `kill_daemons` is set, `may_run` has returned False, or this process was told to stop while the daemon ran.
+        Surviving daemons are listed in a warning that begins with `daemon_warning`.
         """
         self._command = list(command)
         self._before_end = before_end
@@ -122,7 +122,7 @@ class Child:
         self._terminated = self._terminated_other_groups = False
         self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
         self.cut_short = False
-        """Whether `may_run` has ever returned False, or the deadline from `remaining_s` has caused a SIGTERM."""
+        """Whether the command had to end early, because `may_run` returned False or the deadline came near."""
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
@@ -143,7 +143,8 @@ class Child:
             job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
         ):
             # If only daemons remain, handle the pending signals before leaving the loop. The command's exit can be
-            # reported before the stop signal that caused it, and that signal means that the daemons must end too.
+            # reported before the signal (such as SIGTERM) that caused it, and that signal means that the daemons must
+            # end too.
             while not job.has_ended() or (job.survivors and self._signals):
                 self._step(job, control)
             interrupted = control is not None and control.was_interrupted()
@@ -166,7 +167,10 @@ class Child:
         return not self._received.isdisjoint(REQUESTS_TO_END)
 
     def has_failed(self, code: int) -> bool:
-        """Returns whether the result of `run` is an error, and not the reaction to a request to end."""
+        """Returns whether the exit code `code` means a failure.
+
+        An exit after SIGTERM, SIGINT or a forwarded SIGQUIT is not a failure.
+        """
         return not self._asked_to_end and code not in (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
     def _deadline(self) -> tuple[float, float]:
@@ -196,8 +200,9 @@ class Child:
         self._received.add(number)
         reached_our_group = self._group_signals.take(number)
         if number in REQUESTS_TO_END:
-            # A stop signal also ends the daemons that were running when it was sent. If it was sent to the whole group,
-            # the command already has it, and may have reacted by starting a new daemon. That daemon may live on.
+            # A signal in REQUESTS_TO_END also ends the daemons that were running when it was sent. If it was sent to
+            # the whole group, the command already has it, and may have reacted by starting a new daemon. That daemon
+            # may live on.
             sent_after_s = self._group_signals.quiet_s if reached_our_group else math.inf
             ran = self._ran_at[number] = job.processes()
             job.never_spare(each for each in ran if each.started_by_s <= sent_after_s)

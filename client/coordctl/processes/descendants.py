@@ -31,7 +31,7 @@ class Process(NamedTuple):
 
 
 def adopt_orphans(enabled: bool) -> None:
-    """On Linux, makes this process the parent of each descendant whose parent ends, so that none gets lost."""
+    """On Linux, makes orphaned descendants become children of this process, so that it can still find them."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, int(enabled), 0, 0, 0)
 

@@ -15,7 +15,7 @@ _added: set[str] = set()
 
 
 def set_default(name: str, value: str) -> None:
-    """Sets a variable for this process alone, unless the user has set it."""
+    """Sets an environment variable unless it is already set. The commands that coordctl runs don't inherit it."""
     if name not in os.environ:
         os.environ[name] = value
         _added.add(name)

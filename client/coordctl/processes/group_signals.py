@@ -42,7 +42,7 @@ class GroupSignals:
         self._seen = 0
         """A bit mask of the received signals that `take` has not consumed yet."""
         self.quiet_s = 0.0
-        """A reading of `clock.now_s`. Any signal that is still waiting for `take` arrived after this time."""
+        """A lower bound for the arrival time (on `clock.now_s`) of the signals that `take` has not consumed yet."""
 
     def start(self) -> None:
         """Starts a new `cat`. Replacing the process is the only way to clear its pending signals."""
@@ -76,6 +76,9 @@ class GroupSignals:
         return bool(bit)
 
     def expire(self) -> None:
-        """Forgets unconsumed signals. Call it whenever this process has received no signal for a while."""
+        """Forgets the signals not consumed by `take`.
+
+        Call this method whenever this process has received no signal for a while.
+        """
         self._seen = 0
         self._update()

@@ -35,7 +35,10 @@ class Job:
         self._events = queue.SimpleQueue[tuple[str, int]]()
         self._keeper_ended = False
         self._ending: set[int] = set()
-        """The processes that `terminate` has signalled. They are not spared as daemons, even if they become orphans."""
+        """The processes that `terminate` has signalled.
+
+        They are never left running as daemons, even if they become orphans.
+        """
         self._stopped: set[int] = set()
         """The process ids and session ids of the processes that were passed to `never_spare`."""
         self.id = 0
@@ -45,7 +48,7 @@ class Job:
         self.expired = False
         """Whether the keeper has sent SIGTERM because of the deadline."""
         self.spares_daemons = False
-        """Whether orphans in another session, and their descendants, are left running as daemons."""
+        """Whether orphaned processes in another Unix session, and their descendants, are left running as daemons."""
         self.survivors: list[Process] = []
         """The daemons that are still running. The list is valid once `has_ended` has returned True."""
 
@@ -66,7 +69,10 @@ class Job:
         self._send(terminate_at_s, kill_at_s)
 
     def poll(self) -> int | None:
-        """Updates the attributes; returns the signal that has stopped the command since the last call, if any."""
+        """Handles the keeper's new events.
+
+        Returns the signal that suspended the command since the last call, if any.
+        """
         stopped_by = None
         while not self._events.empty():
             event, status = self._events.get()
@@ -88,7 +94,7 @@ class Job:
         return descendants.find(self._keeper.pid)
 
     def never_spare(self, processes: Iterable[Process]) -> None:
-        """Prevents these processes, and all others in their sessions, from being spared as daemons."""
+        """Marks these processes, and all others in their Unix sessions, so that none is left running as a daemon."""
         for each in processes:
             self._stopped |= {each.id, each.session}
 
@@ -111,7 +117,7 @@ class Job:
         descendants.send([-self.id], number)
 
     def interrupt(self, number: int, *, reached_our_group: bool = False) -> None:
-        """Signals the processes that a terminal would reach, which excludes descendants in other process groups."""
+        """Signals the processes that Ctrl-C would reach, which excludes descendants in other process groups."""
         descendants.send_together(
             list if reached_our_group else self._in_our_group, self.id, number
         )
@@ -141,7 +147,7 @@ class Job:
         descendants.send([-self.id, *groups, *(each.id for each in found)], signal.SIGKILL)
 
     def has_ended(self) -> bool:
-        """Returns whether the keeper has exited, or all its remaining descendants are spared daemons."""
+        """Returns whether the keeper has exited, or all its remaining descendants are daemons that may keep running."""
         self.survivors = []
         if self._keeper_ended or not self.spares_daemons:
             return self._keeper_ended
@@ -162,7 +168,10 @@ def _as_bytes(text: str) -> str:
 
 
 def _kill_orphans(others: set[int]) -> None:
-    """Kills the processes adopted from a dead keeper. `others` are unrelated descendants, which are left alone."""
+    """Kills the orphans that became children of this process when the keeper died.
+
+    `others` are the ids of unrelated descendants, which are left alone.
+    """
     while found := descendants.find(os.getpid(), lambda each: each.id in others):
         descendants.send((each.id for each in found), signal.SIGKILL)
         os.waitpid(found[0].id, 0)
@@ -178,7 +187,7 @@ def started(
     terminal: bool,
     deadline: tuple[float, float],
 ) -> Iterator[Job]:
-    """Starts a command with further environment variables. An exception in the block kills all its descendants.
+    """Starts a command with extra environment variables. If the `with` block raises, all its processes are killed.
 
     Another thread calls `on_signal` with each signal that the command sends to its parent, and with SIGCHLD whenever
     there is a new event for `poll`. Without `shared_group`, the command gets a process group of its own. With

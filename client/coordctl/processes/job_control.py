@@ -101,7 +101,7 @@ def _signal_own(number: int, action: signal.Handlers, *, whole_group: bool) -> N
 
 @contextlib.contextmanager
 def controlling(job: Job) -> Iterator[JobControl]:
-    """Shares the terminal, if there is one, until the end of the block."""
+    """Shares this process's terminal, if there is one, with the command for the duration of the `with` block."""
     with contextlib.ExitStack() as stack:
         try:
             terminal = os.open("/dev/tty", os.O_RDWR | os.O_NONBLOCK)

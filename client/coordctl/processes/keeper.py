@@ -69,7 +69,7 @@ def _start(
         os.setpgid(0, 0)
     else:
         os.setsid()
-        # Forward the signals that the group received before the command existed.
+        # Forward the signals that coordctl's process group received before the command existed.
         for number in signal.sigpending():
             os.kill(pid, number)
     os.write(ready, b"1")

@@ -1,1 +1,1 @@
-"""Copies and moves subtrees of any size, page by page. `sources.py` yields the items, and `mover.py` writes them."""
+"""Copies and moves subtrees of any size, page by page. `sources.py` reads the keys, and `mover.py` writes them."""

@@ -28,7 +28,7 @@ from coordinator_common.subtrees.kinds import acts_for_author, named_owner
 
 MAGIC = stored.FILE_MAGIC
 STATE_VERSION_MAX = 5
-"""The newest supported state version. A later version may have key metadata that this module would drop."""
+"""The newest data format that this module reads. A later one may have key metadata that would be lost."""
 
 _CONSUL = b"/consul/"
 """The default prefix of Consul's keys. A backup does not record the setting `consul_prefix`."""
@@ -46,7 +46,9 @@ class Spool(Protocol):
 
 
 def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: Spool) -> None:
-    """Puts the items that `includes` accepts into a spool. Raises InvalidDocument or OSError.
+    """Reads a backup, and stores the keys and folders that `includes` accepts in `spool`.
+
+    Raises InvalidDocument or OSError.
 
     `file` must be positioned after MAGIC. `start` is the key or prefix that `includes` selects.
     """
@@ -139,11 +141,17 @@ class _Loader:
         self._sequences: dict[bytes, int] = {}
         self._root = b""
         self._parent_acl: tuple[AclEntry, ...] = ()
-        """The ACL of the key `/a` if the prefix `/a/` is selected. The folder item `/a/` needs this ACL."""
+        """The ZooKeeper ACL of the key just above the selected prefix, such as the key `/a` for the prefix `/a/`.
+
+        The folder `/a/` stands for the same znode, and so needs the same ACL.
+        """
         self._locks: dict[bytes, int] = {}
-        """The sessions of the included keys that Consul's clients have locked."""
+        """Maps each selected key that a Consul client has locked to the id of the session that holds the lock."""
         self._releasing: set[bytes] = set()
-        """The record keys of the Consul sessions that release their keys when they end, instead of deleting them."""
+        """The keys that store Consul sessions with the behavior `release`.
+
+        When such a session ends, the keys that it has locked are unlocked instead of deleted.
+        """
 
     def run(self, frames: Iterable[tuple[Section, Raw]]) -> None:
         section = None

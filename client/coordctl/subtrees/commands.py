@@ -90,7 +90,7 @@ def _other_cluster(command: CommandT) -> CommandT:
             "--to-context",
             type=arguments.text,
             metavar="NAME|DIR/",
-            help="The context of the destination cluster, if TO is in another cluster.",
+            help="The context (saved connection settings) of the destination cluster, if TO is in another cluster.",
         ),
     )
     for decorate in decorators:
@@ -99,14 +99,14 @@ def _other_cluster(command: CommandT) -> CommandT:
 
 
 class _Places(ExitStack):
-    """Opens the clusters and files of one command."""
+    """Opens the cluster connections and files that a command needs, and closes them when the `with` block ends."""
 
     _own: Cluster | None = None
 
     def cluster(self, context: str | None = None, endpoints: str | None = None) -> Cluster:
-        """Connects to the cluster that the arguments name, or by default to the cluster of the shared options.
+        """Connects to the cluster that `context` or `endpoints` names, or else to the cluster that coordctl uses.
 
-        A cluster named by the arguments inherits no settings from the context of the shared options.
+        If either argument is given, the connection inherits no settings from coordctl's own `--context`.
         """
         if context is None and endpoints is None:
             self._own = self._own or Cluster(self.enter_context(options().connect()))
@@ -136,7 +136,7 @@ class _Places(ExitStack):
 
 
 def _words_for(context: str | None, endpoints: str | None) -> list[str]:
-    """Returns the options that connect a printed command to the cluster of --to-context and --to-endpoints."""
+    """Converts --to-context and --to-endpoints to connection options for the suggested `undo` command."""
     own = connection_words() if endpoints and not context else []
     given = dict(zip(own[::2], own[1::2], strict=True)) | {
         "--context": context,
@@ -219,7 +219,7 @@ def export(
 
 
 def _stated_part(source: Source) -> bytes:
-    """Returns the rest of the prefix that a source file declares, after the selected prefix.
+    """Returns the suffix by which the prefix recorded in an export file is longer than the prefix being selected.
 
     For example, selecting `/a/` from an export of `/a/b/` gives `b/`. The new export then declares `/a/b/` too, because
     it must not claim to cover more keys than the original did.

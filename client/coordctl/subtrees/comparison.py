@@ -1,4 +1,4 @@
-"""Compares two sources, item by item."""
+"""Compares two sets of keys and folders, each read from a cluster or a file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from coordinator_common.subtrees.items import HIDDEN, NO_ZNODE, Item, ZnodeDetai
 def paired(
     left: Iterable[Item], right: Iterable[Item]
 ) -> Iterator[tuple[Item | None, Item | None]]:
-    """Yields pairs of items with the same `place`, in order. An item that only one side has is paired with None."""
+    """Pairs up the items with the same key in two sorted sequences. An item without a match is paired with None."""
     lefts, rights = iter(left), iter(right)
     a, b = next(lefts, None), next(rights, None)
     while a is not None or b is not None:
@@ -22,7 +22,7 @@ def paired(
 
 
 def differences(old: Item, new: Item) -> list[str]:
-    """Returns the names of the attributes that differ, ignoring versions, times and counters that only advanced."""
+    """Returns the names of the attributes that differ, ignoring versions, times and increases of counters."""
     a, b = old.details, new.details
     x, y = a.znode or NO_ZNODE, b.znode or NO_ZNODE
     # Some ZooKeeper metadata is not always reported, and its absence must not count as a difference. A folder has znode

@@ -1,4 +1,4 @@
-"""Writes items to a cluster in pages. Each page is normally written as one revision.
+"""Writes items (keys and folders) to a cluster in batches called pages. A page is normally one revision.
 
 Every page is safe to repeat, and items that the cluster already has are not written again. So if a run is interrupted
 for any reason, the next run continues where it ended.
@@ -200,7 +200,8 @@ class Mover:
             for each in folders
             if each.details.znode and each.details.znode.acl
         )
-        # A schema must be checked against the version of its document that an earlier page will write.
+        # A JSON Schema in this page must be checked against the configuration document that it describes. An earlier
+        # page may write that document, so include the document's planned change.
         documents = (
             self.planned(each.item.key.removeprefix(SCHEMAS) + end)
             for each in page
@@ -212,7 +213,10 @@ class Mover:
     def _write_in_parts(
         self, above: Sequence[Change], page: Sequence[Change], refusal: str
     ) -> list[Result]:
-        """Splits a refused page and writes the parts. If it can't be split, its changes get `refusal` as their note."""
+        """Retries a refused page in smaller parts.
+
+        If the page can't be split, its changes are reported as refused, with `refusal` as the reason.
+        """
         writes = [each for each in page if not each.delete]
         deletes = [each for each in page if each.delete]
         if writes and deletes:
@@ -226,7 +230,7 @@ class Mover:
         return [result for half in halves for result in self._write(*half)]
 
     def _inferred(self, revision: int, results: list[Result]) -> list[int]:
-        """Infers the revisions that a page has written, for nodes of earlier releases, whose replies omit them."""
+        """Works out in which revisions a page was written. Nodes of earlier releases don't report that."""
         keys = [each for each in results if each.outcome in DONE and not each.change.item.is_folder]
         if any(each.outcome != SAME for each in keys):
             return [revision]

@@ -1,4 +1,4 @@
-"""Collects all changes of a command, lets the cluster check them, and then makes them."""
+"""Collects all key writes and deletes of a command, checks them in a dry run, and then applies them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def spooling() -> Iterator[sqlite3.Connection]:
 
 
 class Plan:
-    """A command's changes, in numbered stages. Methods raise CoordinatorError.
+    """A command's writes and deletes, grouped into stages that run in order. Methods raise CoordinatorError.
 
     Within a stage, no delete is applied before a write.
     """
@@ -42,14 +42,14 @@ class Plan:
         report: Report,
         judged: Callable[[Result], Result | None],
     ) -> None:
-        """`judged` lets the command reinterpret each result. It returns None if the key counts as skipped."""
+        """`judged` maps the cluster's result for a key to the result to report, or to None to count it as skipped."""
         self._sql = spool.execute
         self._writer = writer
         self._report = report
         self._judged = judged
         self._count = 0
         self.stages: dict[int, int] = {}
-        """The revision at which the items of each stage were read."""
+        """Maps each stage's number to the revision at which the values that it writes were read from their source."""
         self.incomplete = False
         """Whether some key can't be written. If so, changes that could remove the last copy of a value are skipped."""
         self._sql(
@@ -86,7 +86,10 @@ class Plan:
             yield key
 
     def check(self) -> set[mover.Outcome]:
-        """Does a dry run. Reports and drops the changes that the cluster refuses, and returns their outcomes."""
+        """Does a dry run. Reports and drops the changes that the cluster refuses.
+
+        Returns the kinds of refusal that occurred, such as STALE.
+        """
         refusals, done = set[mover.Outcome](), 0
         for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))

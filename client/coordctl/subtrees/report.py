@@ -39,7 +39,7 @@ class Report:
     """The report of one command. Progress and problems go to standard error."""
 
     def __init__(self, *, dry_run: bool = False, elsewhere: Iterable[str] = ()) -> None:
-        """`elsewhere` has the options that connect to the second cluster, if the command writes to one."""
+        """`elsewhere` has the command-line options for connecting to the destination, if that is another cluster."""
         self._elsewhere = [*elsewhere]
         self.revisions: list[int] = []
         self._others: list[int] = []
@@ -53,7 +53,7 @@ class Report:
         self._shown = False
 
     def advance(self, done: int, total: int, verb: str = "") -> None:
-        """Shows from time to time how many keys are done. `total` may be too low."""
+        """Periodically prints how many keys are done. `total` is an estimate, and is omitted once `done` exceeds it."""
         now_s = time.monotonic()
         if now_s - self._shown_at_s >= (TERMINAL_PERIOD_S if self._terminal else LOG_PERIOD_S):
             self._shown_at_s, self._shown = now_s, self._terminal

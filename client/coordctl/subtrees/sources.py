@@ -50,7 +50,7 @@ class Selection:
         )
 
     def missing(self, where: str = "") -> errors.NotFound:
-        """Returns the error for a selection without keys."""
+        """Returns the NotFound error to raise if no key matches this selection."""
         which = (
             f"no key {'starts with ' if self.prefix else ''}{output.key(self.key) or chr(39) * 2}"
         )
@@ -108,7 +108,10 @@ class Cluster:
         return self._id, page.header.revision, page.count
 
     def read(self, keys: Sequence[bytes], revision: int) -> Iterator[Item]:
-        """Yields the given sorted keys that existed at a revision, and the folders that are needed to restore them."""
+        """Reads `keys`, which must be sorted, as of `revision`.
+
+        Yields the keys that existed then, and the folders that are needed to restore them.
+        """
         last = b"", False
         for first in range(0, len(keys), KEYS_AT_ONCE):
             request = pb.ReadSubtreeRequest(
@@ -258,11 +261,14 @@ class FileKeys:
         self._spool.execute("DELETE FROM items WHERE key = ? AND NOT folder", (key,))
 
     def placed(self, selection: Selection) -> Selection:
-        """Resolves a name that the user typed. For a Consul export, names without a leading slash are Consul keys."""
+        """Returns the full key or prefix for a name that the user typed.
+
+        If the file is a Consul export, a name without a leading slash is relative to the prefix of Consul's keys.
+        """
         return Selection(in_consul(selection.key, self._consul_prefix), selection.prefix)
 
     def reach(self, *, renamed: bool) -> bytes:
-        """Returns the prefix within the selection that the file covers, which limits what `--delete` may remove."""
+        """Narrows the selected prefix to the part that the file covers. `--delete` may only remove keys there."""
         bounds = self._spool.execute("SELECT min(key), max(key) FROM items").fetchone()
         prefix, selected = self.selection.key, common_start(*bounds)
         return self.coverage.reach(prefix, selected, renamed=renamed) or prefix

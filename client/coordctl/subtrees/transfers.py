@@ -1,4 +1,4 @@
-"""Copies or moves the items of a source to their destination."""
+"""Copies or moves keys and folders from a cluster or a file to a destination in a cluster."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _ALL_LEFT_OUT = (
     "a copy skips keys with a TTL or a session, locks, and the cluster's own records"
 )
 _WRITES, _DELETES = range(2)
-"""The stages of a plan."""
+"""The stage numbers for `Plan`, which make all writes run before the deletes."""
 
 
 def lasting(source: Source, target: bytes, report: Report | None = None) -> Iterator[Item]:
@@ -129,7 +129,7 @@ class Transfer:
             self._remove(remover, (each.change.item for each in page if each.outcome in mover.DONE))
 
         with spooling() as spool:
-            # Within a cluster, one revision both writes a page's copies and deletes its originals.
+            # In a move within one cluster, each batch of keys is copied and deleted atomically.
             plan = Plan(spool, replace(self._writer(), move=self._is_local), report, self._judged)
             refusals = self._remove(replace(remover, dry_run=True), planned()) | self._check(plan)
             if (refusals | refused) - {mover.STALE}:
@@ -143,7 +143,7 @@ class Transfer:
         report.finish()
 
     def _check(self, plan: Plan) -> set[mover.Outcome]:
-        """Checks a plan.
+        """Checks the planned changes in a dry run, and returns the kinds of refusal that occurred.
 
         A permission error may suggest a `role grant` command for the first key alone. This method rewrites the
         suggestion to name a folder that contains all planned keys, so that one grant is enough.

@@ -69,7 +69,7 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
 
 
 def _judged(result: Result) -> Result:
-    """Turns a result into a refusal unless the key was restored exactly."""
+    """Marks a write's result as refused if the key was changed again, or could not be restored exactly."""
     if result.outcome == mover.STALE:
         return Result(result.change, mover.REFUSED, CHANGED_AGAIN)
     return Result(result.change, mover.REFUSED, result.note) if result.note else result
@@ -90,7 +90,7 @@ class _Key(msgspec.Struct):
     """The revision of the key's latest change, whether or not that revision is undone."""
     changed_by_others: bool = False
     kind: Kind = Kind.DATA
-    """The key's kind after revision `last`. `session` refers to the same revision."""
+    """What the key was used for after revision `last`, such as plain data. `session` is as of that revision too."""
     session: int = 0
 
 
@@ -129,7 +129,10 @@ class _Reversal:
         )
 
     def read(self, revision: int) -> bool:
-        """Reads the next revision, in ascending order. Returns whether it changed keys below the prefix."""
+        """Reads the changes of one revision to undo, and returns whether any of them is below the prefix.
+
+        Call this method for the revisions in ascending order.
+        """
         if revision > self._last + 1:
             self._skipped = revision - 1
         self._last, found, partial, writes = revision, False, False, False
@@ -264,7 +267,10 @@ class _Reversal:
                 plan.add(Change(Item(key.key, b""), True, key.last), stage)
 
     def _returns(self, key: _Key, item: Item) -> bool:
-        """Returns whether a key's kind and session allow restoring it. If not, reports the key."""
+        """Returns whether a key may be restored, and tells the user if not.
+
+        For example, a deleted key is not restored if it was a lock or its session has ended.
+        """
         if not key.deleted or (row_of(item).returns and not key.session_ended):
             return True
         why = f"it is {kind_of(item).value}"
@@ -275,7 +281,7 @@ class _Reversal:
         return False
 
     def _can_undo(self, key: _Key) -> bool:
-        """Returns whether a key is to be written or deleted. If not, reports the key."""
+        """Returns whether the undo should write or delete this key. If not, reports the key to the user."""
         untouched = key.newest <= key.last
         fail = self._report.fail if key.created else self._refuse
         if key.changed_by_others or not (untouched or key.exists or key.created):

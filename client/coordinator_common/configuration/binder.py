@@ -1,8 +1,9 @@
-"""Merges the properties of several sources into the document that a type expects, as Spring's binder does.
+"""Arranges flat configuration properties into nested data that fits a settings class, as Spring's binder does.
 
-A `Shape` describes what the type expects. An entry is one property of one source. A step is one level of a property's
-name: `db.host` has two steps. The binder walks down the tree of names, and keeps a cursor for each entry. A cursor is
-the entry and the number of its steps that have been consumed so far.
+That nested data is called the document here. A `Shape` describes the structure that the class, or one of its fields,
+expects. An entry is one property of one source, such as a YAML file. A step is one level of a property's name:
+`db.host` has two steps. The binder walks down the tree of names, and keeps a cursor for each entry. A cursor is the
+entry and the number of its steps that have been consumed so far.
 """
 
 from __future__ import annotations
@@ -52,17 +53,17 @@ class Bound:
 
 
 class Binder:
-    """Builds the document for a shape. It doesn't validate the document: the validator of the type does that."""
+    """Builds nested data with the structure that a `Shape` describes. Validating the data is left to the caller."""
 
     def __init__(self, merged: Merged) -> None:
         self._merged = merged
         self.bound: dict[Path, Bound] = {}
         """Each value of the document with its origin, by path."""
         self.used: list[SourceProperty] = []
-        """The entries whose values the program gets."""
+        """The properties whose values ended up in the resulting document."""
 
     def document(self, shape: Shape) -> Any:
-        """Returns the document for a shape. Raises InvalidDocument."""
+        """Returns the merged properties as nested data with the structure of `shape`. Raises InvalidDocument."""
         cursors = [(self._with_words(entry, shape), 0) for entry in self._merged.entries]
         # For a whole document, `dict[str, Any]` is treated like a plain `dict`: neither expects any structure.
         if shape.fields is not None or (shape.values is not None and not shape.values.anything):
@@ -87,7 +88,10 @@ class Binder:
     def _bind(
         self, cursors: Sequence[Cursor], shape: Shape, path: Path, whole: bool = False
     ) -> Any:
-        """Returns the value of a node. `whole` is true inside a mapping, where keys stay as they are written."""
+        """Builds the value at `path` in the resulting document from the properties in `cursors`.
+
+        `whole` is true inside a mapping, whose keys are kept as the source writes them.
+        """
         if shape.raw:
             items = [replace(each, raw=True) for each in shape.items]
             values = shape.values and replace(shape.values, raw=True)
@@ -178,7 +182,7 @@ class Binder:
     def _fields(
         self, cursors: Sequence[Cursor], fields: Fields, path: Path, found: dict[Any, Any]
     ) -> list[Cursor]:
-        """Adds the values of the fields to `found`. Returns the cursors that belong to no field."""
+        """Stores a value in `found` for each of `fields` that a property sets. Returns the unmatched cursors."""
         others = []
         groups: dict[str, list[tuple[bool, Cursor]]] = {}
         for entry, at in cursors:
@@ -202,8 +206,8 @@ class Binder:
     def _keys(self, cursors: Sequence[Cursor], values: Shape) -> dict[str, list[Cursor]]:
         """Groups the cursors by their key in a mapping.
 
-        A key may contain dots. How many steps it spans depends on how its document writes it, and on the shape of the
-        mapping's values.
+        A key may contain dots, as `example.com` does, and then spans several steps. Where the key ends depends on how
+        the source writes it, and on the type of the mapping's values.
         """
         written = [(cursor, written_length(cursor)) for cursor in cursors]
         dotted = DottedKeys(
@@ -264,15 +268,17 @@ def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
 def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat: bool) -> int:
     """Returns how many steps of an entry, from `at`, form its key in a mapping.
 
-    Documents may write keys with dots in this mapping. `known` is the number of steps in the longest such key that
-    matches the entry. `flat` is whether the entry's format has no nesting, like `.properties`.
+    The sources may have written some keys of this mapping with dots, such as `example.com`. `known` is the number of
+    steps in the longest such key that matches the entry. `flat` is whether the entry's format has no nesting, like
+    `.properties`.
     """
     rest = entry.steps[at + 1 :]
     longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
     lengths = list(range(1, longest + 1))
     if values.fields is not None:
-        # A property's name may end with an unknown field. Keep that field out of the key: end the key where the
-        # document nests deeper, and before the last step of an empty property.
+        # The name may end with a field that the type of the mapping's values lacks, such as a typo. That field must not
+        # become part of the key. So unless it matches a known dotted key, the key ends no later than where the source
+        # starts a new nesting level. If the property's value is empty, the key also excludes the name's last step.
         most = (
             longest
             if flat
@@ -292,7 +298,7 @@ def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat:
 
 
 def _fits(entry: SourceProperty, at: int, shape: Shape) -> bool:
-    """Returns whether the remaining steps of an entry lead to a value of a shape."""
+    """Returns whether the rest of a property's name, from step `at` on, is a valid path to a value within `shape`."""
     if shape.anything:
         return True
     if at == len(entry.steps):

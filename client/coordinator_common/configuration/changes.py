@@ -40,7 +40,8 @@ def loses_changes(format: str, began: bytes | None, now: bytes | None, following
         return False
     if began is None or now is None:
         return True
-    # Charge the budget for the worst case, in which a diff takes time quadratic in the number of lines.
+    # Count this work against the CPU limit (see `budget.py`). Assume the worst case, in which a diff takes time
+    # quadratic in the number of lines.
     spend((len(began) + len(now) + len(following)) ** 2 // CHARACTERS_PER_STEP**2)
     old = _lines(began)
     if set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following))):
@@ -55,7 +56,10 @@ def loses_changes(format: str, began: bytes | None, now: bytes | None, following
 
 
 def _values(format: str, content: bytes) -> dict[tuple[int, str], str]:
-    """Returns the values of a document as they are written, by part and name. Raises InvalidDocument."""
+    """Returns the text of each value in a document. Raises InvalidDocument.
+
+    The result is keyed by section number (in YAML, `---` separates sections) and property name.
+    """
     return {
         (number, name): (isinstance(name, Name) and name.written) or repr(value)
         for number, part in enumerate(read_properties(format, content))

@@ -1,4 +1,4 @@
-"""Reads documents in all formats, and turns them into flat properties and back.
+"""Parses configuration documents (YAML, JSON, TOML and others), and converts between nested and flat properties.
 
 A property has a name such as `server.hosts[0].port`, as in Spring. An empty list or mapping is a property of its own.
 """
@@ -261,8 +261,8 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
             value, written = value if isinstance(value, Written) else (value, None)
             text = value if isinstance(value, str) else written or ""
             budget.spend(1, len(steps), len(name) + len(text))
-            # If the name is repeated, remove the earlier entry first. An assignment would replace only the value, and
-            # keep the old key: a `Name` object that carries the earlier entry's steps.
+            # If the name is repeated, remove the earlier entry first. Assigning to a dict keeps the existing key
+            # object, and that `Name` object carries details of the earlier entry, such as its value's original text.
             found.pop(name, None)
             found[make_name(name, steps, written)] = value
 
@@ -274,7 +274,7 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
 
 
 def _key(key: str, format: str) -> tuple[str, Steps]:
-    """Returns a document's key as a part of a flat property name: as text, and split into levels (steps)."""
+    """Converts a mapping key to a piece of a flat property name. Returns the piece's text and its levels (steps)."""
     if format == "toml" and re.search(r"[.\[\]]", key) and not re.fullmatch(r"\[.*\]", key):
         # The TOML parser has already split unquoted keys at their dots, so this key was quoted and is literal.
         return f"[{key}]", (Step(key, Kind.LITERAL),)

@@ -1,4 +1,4 @@
-"""The keys of configuration documents.
+"""Builds and parses the keys under which the cluster stores configuration documents.
 
     /config/orders/default.yaml           the document of the application orders
     /config/orders/prod.yaml              the overrides for the profile prod
@@ -25,12 +25,12 @@ SHARED = "application"
 DEFAULT_LABEL = "main"
 """The label of keys without `@LABEL`. As in Spring Cloud Config, a label selects a separate set of documents."""
 FILES = "files/"
-"""Single values whose names begin with this prefix are files, not properties."""
+"""Marks a key that holds a whole file instead of one property, as in `/config/orders/default/files/a.conf`."""
 
 FAULTS = "/system/config/faults/"
 """The prefix under which programs report an invalid configuration. The keys end with `APPLICATION/PROGRAM`."""
 PROGRAMS = "/system/config/programs/"
-"""The prefix under which programs report which version they use. The keys end with `APPLICATION/PROGRAM`."""
+"""The prefix under which programs report the configuration version in use. Keys end with `APPLICATION/PROGRAM`."""
 
 _RESERVED = re.compile(r"[%/@+\x00-\x1f\x7f]")
 
@@ -56,7 +56,7 @@ class Place:
 
     @property
     def title(self) -> str:
-        """The name of this document or value as a property source, in the form that Spring expects.
+        """The name under which Spring clients see this document or value in their list of property sources.
 
         The name must contain `-PROFILE`, except for the default profile, where that part must be left out.
         """
@@ -71,7 +71,7 @@ def prefix_of(application: str) -> str:
 
 
 def faults_of(application: str) -> str:
-    """Returns the prefix of the keys in which the programs of an application report faults."""
+    """Returns the prefix of the keys in which the programs of an application report configuration errors."""
     return f"{FAULTS}{_encode(application)}/"
 
 

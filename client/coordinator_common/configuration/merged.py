@@ -1,4 +1,4 @@
-"""The configuration of a program: its sources merged, and placeholders replaced."""
+"""Merges a program's configuration sources, and replaces `${…}` placeholders in the values."""
 
 from __future__ import annotations
 
@@ -41,7 +41,11 @@ class Merged:
         self._merger = Merger()
         self._tree = self._merger.document(self.entries)
         self.winners = {merged_name(path, entry): entry for path, entry in self._merger.winners}
-        """The entries that no other entry overrides. Names are spelled as in the source with the lowest precedence."""
+        """The properties that no other property overrides, by name.
+
+        If sources spell a name differently (`max-size`, `maxSize`), the spelling of the source with the lowest
+        precedence is used.
+        """
         self._resolve = resolve
         self._environment = {} if environment is None else environment
         self._filled: dict[tuple[int, str], tuple[str, list[str]]] = {}
@@ -57,7 +61,7 @@ class Merged:
         return {name: self.sources[entry.rank] for name, entry in self.winners.items()}
 
     def settings(self) -> dict[str, Any]:
-        """Returns all values as one document. Raises InvalidDocument."""
+        """Returns all merged values as a nested dict. Raises InvalidDocument."""
         if self._merger.gaps:
             raise self.gap_at(self._merger.gaps[0])
         found: dict[str, Any] = values_of(self._tree, self.value_of)
@@ -84,7 +88,7 @@ class Merged:
         return found
 
     def value_of(self, entry: SourceProperty) -> Leaf:
-        """Returns the value of an entry with its placeholders replaced. Raises InvalidDocument."""
+        """Returns a property's value with its placeholders replaced. Raises InvalidDocument."""
         if not (self._resolve and isinstance(entry.value, str) and "${" in entry.value):
             return entry.value
         key = entry.rank, entry.name
@@ -97,7 +101,7 @@ class Merged:
         return self._filled[key][0]
 
     def unresolved_in(self, entry: SourceProperty) -> str:
-        """Returns a sentence about the unresolved placeholders in the value of an entry.
+        """Returns a message that lists the unresolved placeholders in a property's value.
 
         Returns an empty string if there are none.
         """
@@ -107,7 +111,7 @@ class Merged:
         return names and f"no property or environment variable has a value for {names}"
 
     def locate(self, entry: SourceProperty) -> str:
-        """Returns the document and the name of an entry, for a message."""
+        """Returns a text for error messages that names a property and the document that defines it."""
         return self.sources[entry.rank].locate(entry.name)
 
     def gap_at(self, entry: SourceProperty) -> InvalidDocument:

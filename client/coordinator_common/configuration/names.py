@@ -9,11 +9,12 @@ from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 
 NAMES_MAX = 4096
-"""How many parsed names are cached. The cache pays off because most changes of a document keep its names."""
+"""How many parsed names are cached. The cache pays off because property names rarely change."""
 REMEMBERED_LENGTH_MAX = 256
 """The maximum length of a cached name.
 
-It also limits the words whose spellings count as equal (`max-size`, `maxSize`). A longer word must match exactly.
+The same limit applies to relaxed matching, which treats `max-size` and `maxSize` as equal. A word that is longer than
+the limit must match exactly.
 """
 
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\[\]]*)\]")
@@ -29,15 +30,15 @@ class Kind(enum.Enum):
     WORD = enum.auto()
     """A word between dots. Spellings such as `max-size` and `maxSize` are the same word."""
     LITERAL = enum.auto()
-    """A key that means exactly its text, dots included: `[example.com]`."""
+    """A mapping key that is taken literally and not split at dots, such as `[example.com]`."""
     INDEX = enum.auto()
     """Digits in brackets: a position in a list, or a key of a mapping."""
     ITEM = enum.auto()
-    """A position in a list that the document writes with the list syntax of its format."""
+    """The position of an element in a native list, such as a YAML sequence or a JSON array."""
 
 
 class Step(NamedTuple):
-    """One level of a name."""
+    """One level of a property name, such as `server` or `port` in `server.port`."""
 
     text: str
     kind: Kind = Kind.WORD
@@ -69,7 +70,7 @@ class Name(str):
 
 
 def make_name(text: str, steps: Steps, written: str | None = None) -> Name:
-    """Returns a name with these steps."""
+    """Returns `text` as a `Name` that carries its parsed `steps` and its value's original text, `written`."""
     name = Name(text)
     name.steps, name.written = steps, written
     return name
@@ -113,7 +114,7 @@ def letters_of(name: str) -> str:
 
 
 def join(steps: Iterable[Step]) -> str:
-    """Returns the flat name with these steps."""
+    """Joins steps into a flat property name, such as `server.hosts[0].port`."""
     parts = (f".{step.text}" if step.kind is Kind.WORD else f"[{step.text}]" for step in steps)
     return "".join(parts).removeprefix(".")
 

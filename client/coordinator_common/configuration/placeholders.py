@@ -155,7 +155,7 @@ def _chain(names: tuple[str, ...]) -> str:
 
 
 def _split(content: str) -> tuple[str, str | None]:
-    """Returns the name and the default of a placeholder. A colon within an inner placeholder does not count."""
+    """Splits a placeholder's `name:default` at the first colon that is not inside a nested placeholder."""
     position = 0
     for start, end in _pairs(content).items():
         if start >= position:

@@ -1,4 +1,7 @@
-"""Profiles and cloud platforms: which are active, and which parts of documents apply to them."""
+"""Determines a program's active Spring profiles and cloud platform, and which configuration applies to them.
+
+A part is one section of a configuration document. In YAML, `---` separates the parts.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ ON_PROFILE = "spring.config.activate.on-profile"
 ON_PLATFORM = "spring.config.activate.on-cloud-platform"
 DEPTH_MAX = 20
 PROFILES_MAX = 100
-"""The maximum number of active profiles, including the profiles that groups and includes add."""
+"""The maximum number of active profiles, including the profiles added by `spring.profiles.group` and `.include`."""
 
 _ACTIVE = "spring.profiles.active"
 _DEFAULT = "spring.profiles.default"
@@ -72,7 +75,10 @@ class Directives:
 
 
 def directives_of(part: Properties) -> Directives:
-    """Returns the directives in one part of a document, however they are spelled. Raises InvalidDocument."""
+    """Extracts the profile and platform settings, such as `spring.profiles.active`, from one part of a document.
+
+    All spellings of their names are recognized. Raises InvalidDocument.
+    """
     spend(10 + 2 * len(part))
     found: dict[str, list[str]] = {}
     groups: dict[str, list[str]] = {}
@@ -119,7 +125,10 @@ def _words(name: str) -> list[str]:
 
 
 def platform_named(text: str, name: str) -> str:
-    """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument, which mentions `name`."""
+    """Returns the key of PLATFORMS that `text` matches, ignoring case, dashes and underscores.
+
+    Raises InvalidDocument if there is no match. The message names the setting `name`, from which `text` came.
+    """
     for platform in PLATFORMS:
         if Step(platform).canonical == Step(text.strip()).canonical:
             return platform

@@ -31,17 +31,17 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     profiles: tuple[str, ...] = ()
     label: str = ""
     versions: dict[str, Version]
-    """The version in use for each application: the program's own, and `application`, which all programs share."""
+    """The version in use for each application: the program's own, and the shared one named `application`."""
     next: tuple[str, ...] = ()
     """The documents that are being rolled out and whose next versions the program already uses."""
 
     def encode(self) -> bytes:
-        """Returns the report as the value of its key."""
+        """Encodes the report as JSON, for storing it in the cluster."""
         return msgspec.json.encode(self)
 
 
 def version_of(revisions: Iterable[int]) -> Version:
-    """Returns the version of an application whose keys were last written at these revisions."""
+    """Returns the `Version` of an application's configuration, given the revision of each key's last write."""
     found = list(revisions)
     return Version(max(found, default=0), len(found))
 

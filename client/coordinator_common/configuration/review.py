@@ -1,4 +1,4 @@
-"""Checks documents before they are written, for errors and for changes that would not have the expected effect."""
+"""Checks configuration documents before they are stored, for errors and for surprises such as overridden values."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Reads single values as people write them in files and environment variables.
+"""Converts scalar configuration values, such as `yes` or `30s`, to the types that a settings class expects.
 
 Each reader takes a parsed value and its original text in the document. If a reader doesn't recognise a value, it
-returns the value unchanged, for the validator of the type to accept or refuse.
+returns the value unchanged, for later validation (by msgspec or pydantic) to accept or refuse.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Shapes, which describe the structure that a type expects of a document: fields, mapping, list or single value."""
+"""Derives a `Shape` from a Python type: whether it expects fields, a mapping, a list or a single value.
+
+Shapes guide the conversion of configuration documents to a program's settings class.
+"""
 
 from __future__ import annotations
 
@@ -52,16 +55,16 @@ class Fields:
     shapes: dict[str, Shape] = field(default_factory=dict)
     with_default: set[str] = field(default_factory=set)
     keeps_others: bool = False
-    """Whether the program also gets properties for which there is no field."""
+    """Whether the settings type keeps configuration properties that match none of its fields."""
 
     @cached_property
     def by_canonical(self) -> dict[str, str]:
-        """Maps the canonical spelling of each field's name to the name."""
+        """The field names, keyed by their normalised spelling, such as `maxsize` for `max_size`."""
         return {canonical(name): name for name in reversed(self.shapes)}
 
     @cached_property
     def by_letters(self) -> dict[str, str]:
-        """Maps the letters and digits of each field's name to the name."""
+        """The field names, keyed by their lower-case form without punctuation, such as `dbhost` for `db.host`."""
         return {letters_of(name): name for name in reversed(self.shapes)}
 
     @cached_property
@@ -131,7 +134,10 @@ def union_of(members: Sequence[Shape]) -> Shape:
 
 
 def _union_of_readers(members: Sequence[Shape]) -> scalars.Reader | None:
-    """Returns a union's reader for single values. If the members' readers differ, values are not converted."""
+    """Returns the function that converts scalars for a union type.
+
+    If the union's members need different conversions, the returned function leaves values unchanged.
+    """
     readers = {member.read for member in members if member.read is not None}
     if len(readers) > 1:
         return unchanged
@@ -169,7 +175,7 @@ def shape_of(kind: Hashable) -> Shape:
 
 
 class _Types:
-    """Builds the shapes of types, which may contain themselves."""
+    """Builds the shapes of Python types, including recursive types."""
 
     def __init__(self) -> None:
         self._fields: dict[type, Fields] = {}

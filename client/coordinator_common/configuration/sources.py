@@ -1,4 +1,4 @@
-"""Finds the documents that apply to a program, and orders them by precedence."""
+"""Finds the configuration documents that apply to a program, and orders them by precedence."""
 
 from __future__ import annotations
 
@@ -58,10 +58,10 @@ class Request:
 
 @dataclass(frozen=True)
 class Source:
-    """A set of properties that has one position in the order of precedence.
+    """A group of configuration properties that all have the same precedence, like a property source in Spring.
 
-    A source is a document, or one part of a document that has several. All values of an application and profile that
-    are stored in keys of their own also form one source.
+    A source is a document, or one part of a multi-part document (in YAML, `---` separates the parts). A property can
+    also be stored alone, in a key of its own. All such properties of one application and profile form one source.
     """
 
     place: Place
@@ -112,7 +112,7 @@ def find_sources(
 
 
 class Documents:
-    """The documents and single values that have the requested label. Each is parsed on first use."""
+    """The stored configuration for the requested label, which is like a Git branch. It is parsed on first use."""
 
     def __init__(self, entries: Iterable[tuple[bytes, bytes]], request: Request) -> None:
         """Indexes `entries`, which are keys with their values. Keys with another label are ignored."""
@@ -215,7 +215,7 @@ class Documents:
 
 
 def _check_directives(source: Source) -> None:
-    """Refuses settings that activate profiles but themselves apply only under a profile, as Spring does."""
+    """Refuses settings such as `spring.profiles.include` in profile-specific configuration, as Spring does."""
     directives = source.directives
     conditional = directives.on_profile is not None
     if any(directives.include or ()) and (conditional or source.place.profile != DEFAULT_PROFILE):
@@ -255,7 +255,7 @@ def _with_nested_variables(sources: list[Source], known: list[Source]) -> list[S
 
 @contextmanager
 def _errors_of(place: Place) -> Iterator[None]:
-    """Adds the key of a document to errors."""
+    """Prefixes the message of an InvalidDocument raised in the `with` block with the document's key."""
     try:
         yield
     except InvalidDocument as error:

@@ -1,4 +1,4 @@
-"""Merges the properties of several sources into one tree, for cases in which no type prescribes its structure."""
+"""Merges flat configuration properties from several sources into one tree, without a settings class as a guide."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def elements_of(cursors: Sequence[Cursor]) -> list[list[Cursor]] | None:
 
 
 def values_of(tree: Tree, value_of: Callable[[SourceProperty], Any]) -> Any:
-    """Returns a tree with values in place of its entries."""
+    """Returns a copy of the tree in which each `SourceProperty` is replaced by its value."""
     if isinstance(tree, dict):
         return {key: values_of(each, value_of) for key, each in tree.items()}
     if isinstance(tree, list):
@@ -141,7 +141,7 @@ class Merger:
         return self.mapping([(entry, 0) for entry in entries], ())
 
     def mapping(self, cursors: Sequence[Cursor], path: Steps) -> dict[str, Tree]:
-        """Returns the tree of the entries below a node.
+        """Merges the properties whose names continue below `path` into a nested dict.
 
         If `a` and `a.b` both have values, as is common for the levels of loggers, the value of `a.b` is stored beside
         `a`, under the flat key `a.b`.
@@ -157,7 +157,7 @@ class Merger:
         return found
 
     def value(self, cursors: Sequence[Cursor], path: Steps = ()) -> Tree:
-        """Returns the tree of a node."""
+        """Merges the properties at and below `path` into one result: a single property, a list or a dict."""
         value, section = self._node(cursors, path)
         if (
             section
@@ -191,7 +191,10 @@ class Merger:
         return own, self.mapping(section, path) if section else {}
 
     def _groups(self, cursors: Sequence[Cursor]) -> Iterable[tuple[Step, list[Cursor]]]:
-        """Yields the keys of a mapping, each as the source with the lowest precedence spells it."""
+        """Groups the cursors by the mapping key that comes next in their names, and yields each key with its group.
+
+        If sources spell a key differently, the spelling of the source with the lowest precedence is used.
+        """
         spend(8 + 3 * len(cursors))
         lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
         pairs = list(zip(cursors, lengths, strict=True))
@@ -240,7 +243,10 @@ def _step(cursor: Cursor, length: int) -> Step:
 
 
 def _lists_and_sections(below: list[Cursor]) -> tuple[list[list[Cursor]], list[Cursor]]:
-    """Returns the elements of the list with the highest precedence, and the cursors that belong to no list."""
+    """Separates the cursors below one tree node into list elements and mapping entries, and returns both.
+
+    If several sources have a list at this node, only the list with the highest precedence is returned.
+    """
     if not any(entry.steps[at].kind in _POSITIONS for entry, at in below):
         return [], below
     ranks: dict[int, list[Cursor]] = {}

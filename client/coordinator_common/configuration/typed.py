@@ -153,7 +153,7 @@ def _is_valid(bound: Bound) -> bool:
 
 
 def _describe(merged: Merged, binder: Binder, path: Path, cause: str) -> str:
-    """Returns the message for a fault, which names its document and property."""
+    """Returns the message for a validation error, naming the document and the property that caused it."""
     bound = binder.bound[path]
     if not re.match("Object (missing required|contains unknown) field|Expected `", cause):
         cause = _without_values(cause, bound.value)
@@ -171,7 +171,7 @@ def _name(path: Path) -> str:
 
 
 def _without_values(cause: str, value: Any) -> str:
-    """Returns a message without the values that a validator or the program has put into it."""
+    """Removes configuration values, which may be secret, from the validation error message `cause`."""
     cause = re.sub(r"^(Invalid (?:enum )?value|Input tag) .*?( found using .*)?$", r"\1\2", cause)
     texts, pending = set(), [value]
     while pending:

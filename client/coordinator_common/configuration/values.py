@@ -1,4 +1,4 @@
-"""The values in documents, and their limits."""
+"""Type aliases for the values in configuration documents, and limits on the size of these documents."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | N
 Properties: TypeAlias = Mapping[str, Leaf]
 
 VALUES_MAX = 100_000
-"""The limit on the values in all parts of a document together, counting the values that YAML aliases repeat."""
+"""The maximum number of values in one configuration file. Values that YAML aliases repeat count each time."""
 DEPTH_MAX = 50
 """The deepest nesting of mappings and lists. Each dot in a name counts as a level, too."""
 STEPS_MAX = 1_000_000
@@ -28,7 +28,10 @@ WORK_MAX = 10_000_000
 
 @contextmanager
 def budgeted() -> Iterator[None]:
-    """Limits the work on documents in a block, unless the caller has set a limit. Raises InvalidDocument."""
+    """Raises InvalidDocument if the code in the `with` block takes more than WORK_MAX work steps.
+
+    If the caller has already set a limit with `budget.limited`, only that limit applies.
+    """
     if is_limited():
         yield
         return
@@ -42,7 +45,7 @@ def budgeted() -> Iterator[None]:
 
 
 class Written(NamedTuple):
-    """A number or boolean, with the text that the document has for it."""
+    """A parsed number or boolean with its original spelling, such as `1.10` or `no`."""
 
     value: int | float | bool
     text: str

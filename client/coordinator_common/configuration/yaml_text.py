@@ -42,8 +42,8 @@ _MERGE = object()
 def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
     """Returns the documents of a file, which `---` separates. Raises InvalidDocument.
 
-    With `as_written`, numbers and booleans keep their original text. Such a value is returned as a `Written`, and such
-    a key as a `Name`.
+    With `as_written`, numbers and booleans keep their original text. To carry that text, they are wrapped in `Written`
+    if they are values, and in `Name` if they are mapping keys.
     """
     return list(_Reader(text, as_written).documents())
 

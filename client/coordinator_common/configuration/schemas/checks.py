@@ -109,7 +109,7 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
 def _faults(
     validator: jsonschema_rs.Validator, document: Any
 ) -> list[jsonschema_rs.ValidationError]:
-    """Returns the validation errors, except for values with placeholders, which each program replaces by itself."""
+    """Returns the validation errors. Ignores values with `${…}` placeholders, which programs resolve only later."""
     return [
         fault
         for fault in validator.iter_errors(document)

@@ -1,7 +1,8 @@
 """Derives a `Shape` from a JSON Schema.
 
 A shape describes the expected structure of a document. Before validation, the document is converted to that structure,
-as it is for a program's settings type. The schema therefore checks the values in the form that programs get.
+just as when a program loads the document into its settings class. The schema therefore checks the values in the form
+that programs get.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ _SINGLE = ("string", "number", "integer", "boolean")
 
 
 def shape_of_schema(schema: dict[str, Any], text_only: bool) -> Shape:
-    """Returns the shape of a valid schema. With `text_only`, all values are text, so `a,b` can stand for a list."""
+    """Returns the structure that a valid JSON Schema expects.
+
+    Set `text_only` for formats that have only strings, such as `.env`. The string `a,b` can then stand for a list.
+    """
     return _Schema(schema, text_only).shape(schema, 0)
 
 
