@@ -17,7 +17,8 @@ from tests.unit.client.stage import Stage
 
 pytestmark = pytest.mark.ci
 
-TTL_MS = 3000
+TTL_MS = 8000
+"""Tokens expire by the real clock, so half of this time must cover the stalls of a busy machine."""
 
 
 async def test_only_a_token_of_the_same_user_extends_a_stream(tmp_path, monkeypatch) -> None:
@@ -40,7 +41,7 @@ async def test_only_a_token_of_the_same_user_extends_a_stream(tmp_path, monkeypa
             root.subscribe("a") as renewing,
         ):
             streams = [root._connection.open_stream(calls.SUBSCRIBE) for _ in range(2)]
-            for _ in range(100):
+            for _ in range(200):
                 await store_token()
                 streams[0].send(SubscribeRequest(token="wrong"))
                 streams[1].send(
