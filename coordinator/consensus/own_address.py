@@ -4,7 +4,7 @@ A member that listens at a different address than the stored one still takes par
 connections to the other members itself. So a wrong stored address would go unnoticed until a second member's address is
 wrong too, and the two can't reach each other. The settings alone don't show whether a different address is a mistake or
 a forwarded port, as behind NAT. Therefore the member probes the stored address: it connects to the address, sends
-nothing, and checks whether that connection arrives at its own listener.
+a random mark, and checks whether that mark arrives at its own listener.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import ipaddress
 import logging
+import secrets
 import socket
 from collections.abc import Sequence
 from typing import Any
@@ -23,6 +24,8 @@ PROBE_S = 2.0
 """How long a probe may take."""
 PAUSE_S = 3.0
 """How long the member waits after a probe that has failed."""
+MARK_SIZE_BYTES = 2
+"""The size of a probe's mark. A member that receives so few bytes logs no warning, as it still waits for more."""
 STALE_NAME_S = 60.0
 """How long a host name may lead elsewhere before that is reported.
 
@@ -38,9 +41,15 @@ class OwnAddress:
     def __init__(self, settings: EngineSettings) -> None:
         self.astray = False
         """Whether the stored address is known not to lead to this member."""
-        self.probed = asyncio.Event()
-        """Signals that a probe has arrived. The transport sets it when an incoming connection ends without data."""
+        self._mark: bytes | None = None
+        """The content of the latest probe, which distinguishes it from health checks and other members' probes."""
+        self._arrived = asyncio.Event()
         self._settings = settings
+
+    def note_unidentified(self, received: bytes) -> None:
+        """Called with the content of an incoming connection that has ended without a `Hello`."""
+        if received == self._mark:
+            self._arrived.set()
 
     async def check(self, address: str, bound: Sequence[Any], *, alone: bool) -> None:
         """Returns once `address` is known to lead to this member. `bound` has the addresses of the listening sockets.
@@ -77,11 +86,13 @@ class OwnAddress:
                 if any(_is_bound(each[0], each[4], bound) for each in found):
                     return True
                 if not alone:
-                    self.probed.clear()
+                    self._mark = secrets.token_bytes(MARK_SIZE_BYTES)
+                    self._arrived.clear()
                     transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
+                    transport.write(self._mark)
                     transport.close()
                     unanswered = False
-                    return await self.probed.wait()
+                    return await self._arrived.wait()
         except ConnectionRefusedError:
             return False
         except (OSError, UnicodeError):  # This includes TimeoutError.

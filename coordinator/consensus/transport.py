@@ -268,8 +268,8 @@ class TcpTransport:
 
     def connection_lost(self, connection: Connection) -> None:
         self._unidentified.discard(connection)
-        if connection.dialed is None and not connection.answered:
-            self.own_address.probed.set()
+        if connection.dialed is None and not connection.member:
+            self.own_address.note_unidentified(connection.unparsed)
         if self.is_current(connection):
             del self._open[connection.member]
             _log.info("lost the connection to member %s", self.name_of(connection.member))

@@ -77,9 +77,12 @@ async def test_a_forwarded_port_passes_and_another_listener_does_not():
     forwarding = False
 
     async def accept(reader, writer):
+        """Either way, a connection arrives at the member, as a health check or another member's probe may do."""
+        sent = await reader.read()
         writer.close()
-        if forwarding:
-            (await asyncio.open_connection(*split_address(spare.address)))[1].close()
+        _, onward = await asyncio.open_connection(*split_address(spare.address))
+        onward.write(sent if forwarding else bytes(byte ^ 1 for byte in sent))
+        onward.close()
 
     async with (
         await asyncio.start_server(accept, *split_address(peers[0].address)),
