@@ -242,12 +242,19 @@ class Remains:
             return "damaged"
         return "intact" if recovery.lost is None or sole_voter else "cut short"
 
-    def may_have_led_alone(self, voters: frozenset[int]) -> bool:
-        """Returns whether this folder's member may have become the only voter, in log entries that are now lost.
+    def may_have_led_alone(self, last_voters: frozenset[int]) -> bool:
+        """Returns whether this member may have become the only voter, and then lost an unknown number of writes.
 
-        That is possible if the folder has lost data, but still has a record that one of `voters` was removed.
+        `last_voters` are the newest voters in any copy. A voter that was added later has received those writes.
         """
-        return bool(removed_partners_in(self._disk) & voters) and self.condition != "intact"
+        voters = self.member_set.voters if self.member_set else last_voters
+        if not removed_partners_in(self._disk) & voters or not last_voters <= voters:
+            return False
+        try:
+            lost = recover(ReadOnlyDisk(self._disk), owned=True).lost
+        except FatalError:
+            return True
+        return lost is not None and not lost.exact
 
     def admits(self, candidate: int, position: tuple[int, int]) -> bool:
         """Returns whether this folder's member may vote for a candidate whose log ends at `position`.

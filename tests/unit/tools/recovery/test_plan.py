@@ -16,6 +16,7 @@ from coordinator.consensus.recovery import IDENTITY
 from coordinator.consensus.settings import EngineSettings
 from coordinator.state.commands import LeaderElected, Put, Write
 from coordinator.tools.recovery.inspection import compare, inspect
+from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import salvage
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import PEERS, TERM, entries
@@ -55,12 +56,19 @@ def test_a_shortened_journal_counts_if_its_member_would_vote(tmp_path, monkeypat
     assert step in compare([short, whole])[1].steps[0]
 
 
-def test_a_lost_removal_of_the_other_voter_is_reported_as_a_loss(tmp_path):
+def test_a_lost_removal_of_the_other_voter_is_reported_as_a_loss(tmp_path, monkeypatch):
+    monkeypatch.setattr(LocalDisk, "boot_id", lambda _: b"first")
     alone, partner = (member(tmp_path / name, [1, 1], peers=PEERS[:2]) for name in ("n1", "n2"))
     (alone / f"journal.removed-{PEERS[1].id}").touch()
     assert "committed alone" not in run("inspect", alone, partner).output
     spoil(alone, b"/1/3")
+    # Until the machine restarts, the record of the journal's end proves that the partner has all entries.
+    assert "committed alone" not in run("inspect", alone, partner).output
+    monkeypatch.setattr(LocalDisk, "boot_id", lambda _: b"later")
     assert "committed alone" in run("inspect", alone, partner).output
+    # The partner may have received its removal, which shows nothing about later writes. A later voter has them all.
+    assert Remains(alone).may_have_led_alone(frozenset({PEERS[0].id}))
+    assert not Remains(alone).may_have_led_alone(frozenset({PEERS[0].id, PEERS[2].id}))
 
 
 def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
