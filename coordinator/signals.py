@@ -75,8 +75,8 @@ async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:
 def shielding_children() -> Iterator[None]:
     """Blocks SIGHUP, SIGINT, SIGPIPE, SIGUSR1 and SIGUSR2 for the processes that this thread starts in the block.
 
-    A terminal and `systemctl kill` signal all processes of a node, although the signal is meant for the node itself. A
-    child inherits the signal mask, so it is protected even before it could install handlers of its own.
+    Signals from a terminal or from `systemctl kill` also reach the node's child processes, but are meant only for its
+    main process. A child inherits the signal mask, so it is protected even before it could install handlers of its own.
     """
     blocked = signal.SIGHUP, signal.SIGINT, signal.SIGPIPE, *_UNUSED
     before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)

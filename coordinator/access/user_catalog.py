@@ -63,7 +63,9 @@ class UserCatalogs:
         return UserCatalog(self, user)
 
     def added(self, subscription: Subscription, catalog: UserCatalog, user: str) -> None:
-        """Records a subscription to a service. It comes from a cluster member or from the gRPC `Registry` API."""
+        """Records a subscription to a service. The node's own subscriptions (user `SYSTEM`) don't count as subscribers.
+        All others come from the gRPC `Registry` API.
+        """
         self._subscriptions[subscription] = catalog, user
         if user != SYSTEM:
             use = self._uses[subscription] = Use(subscription.service, user, CLIENT.get(), "grpc")
@@ -145,7 +147,7 @@ class UserCatalog:
         return (names if self.shows(EVERY) else self.among(names))[:RECORDS_MAX]
 
     def lacks_to_operate(self, service: str) -> Need | None:
-        """Returns a right that the user lacks to discover or register a service, or None if the user may do both."""
+        """Checks that the user may discover and register a service. Returns the first missing right, or None."""
         instances = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
         needs = Need(Access.READ, *bounds(keys_of(service))), Need(Access.WRITE, *bounds(instances))
         return next((need for need in needs if not self._user.rights.allow(need)), None)

@@ -1,9 +1,10 @@
 """Gathers the subscribers of a service from all members, and filters them by the rights of the user who asks.
 
 Only a user who operates a service, meaning that it may both discover and register the service, is told its subscribers.
-If a subscriber is another user's program, the asking user only learns which API the program uses. It also learns which
-service the program belongs to, if it may discover that service. Seeing the names and addresses of other users needs the
-role root. The list of subscribers and the dependency graph are both built from the same rows, after this filtering.
+If a subscriber is another user's program, its user name and address are hidden, while its API and activity are shown.
+The asking user also sees the services that the program provides, but only those that this user may discover. Seeing the
+names and addresses of other users needs the role root. The list of subscribers and the dependency graph are both built
+from the same rows, after this filtering.
 """
 
 from __future__ import annotations

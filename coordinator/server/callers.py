@@ -114,8 +114,8 @@ class Client:
         node = self._access.node_of(self.user_of(self), self._opened)
         known = node.rights.root or node.state.accounts.user(node.user) is not None
         if not known and (self._claimed or (was_known and node.user)):
-            # The client's password or certificate was never checked against the current accounts. Refuse the client, so
-            # that its credentials are checked when it reconnects.
+            # Either the client sent its password while authentication was off, or its user no longer has an account.
+            # Refuse the client, so that its credentials are checked when it reconnects.
             raise login_required()
         self.known, self._node = known, node
         self._opened_as = node.user or self._opened_as
@@ -127,7 +127,7 @@ class Client:
             self._use(await self._access.logins.login(user, password, lasting=True))
 
     async def _prepare_login(self) -> bool:
-        """Returns whether a login is needed, and if so, first waits until the accounts are up to date."""
+        """Returns whether a login is needed. If so, first waits up to `CATCH_UP_S` for the latest accounts."""
         node = self.node
         if not node.state.accounts.enabled:
             self._claimed = True

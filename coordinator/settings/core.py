@@ -227,8 +227,8 @@ class Limits(Section):
     guard_share_percent: int = limit(
         50,
         "If more than this percentage of a service's instances fail, self-preservation (the guard) keeps them listed "
-        "for a while. An instance counts as failed if it has missed its keep-alives or was lost within "
-        "`guard_window_ms`.",
+        "for a while. An instance counts as failed if its keep-alives are overdue, or if its session expired during "
+        "the last `guard_window_ms`.",
     )
     guard_instances_min: int = limit(
         4,

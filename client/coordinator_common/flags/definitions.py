@@ -122,7 +122,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     default_variant: str | None = msgspec.field(name="defaultVariant", default=None)
     """The variant for users to whom no rule or rollout applies. None means the default in the program's code."""
     targeting: dict[str, Any] | None = None
-    """A rule that returns the name of a variant, or null if it does not apply; see `targeting`."""
+    """The targeting rule, if any (`targeting.py`). It evaluates to a variant's name, or to null for no match."""
     rollout: Rollout | None = None
     metadata: dict[str, bool | int | float | str] = {}
     """Data that is passed on to programs together with the value."""

@@ -641,7 +641,9 @@ class FlagApi:
         return kept
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
-        """Returns why the rollout schedule that was just written will be stopped again; see `FlagReader.overruled`.
+        """If the write at `revision` brought back a schedule that had been stopped, returns why it was stopped.
+
+        The cluster will stop that schedule again; see `FlagReader.overruled`.
 
         Returns an empty string if the schedule will run, or if the caller may not read the flag's earlier versions.
         """
@@ -733,7 +735,7 @@ class FlagApi:
         return found
 
     async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
-        """Exports all feature flags in flagd's file format.
+        """Exports all valid feature flags in flagd's file format.
 
         Rollouts are converted to targeting rules, without their scheduled steps and gates.
         """

@@ -24,7 +24,8 @@ LIST_SIZE_BYTES_MAX = 128 * 1024 * 1024
 ENTRY_OVERHEAD_BYTES = 256
 """The size that `LongList` assumes for an entry in addition to its key and value.
 
-The real overhead is smaller, but encoding an entry takes about as long as encoding this many bytes of JSON.
+`LongList` uses the size to limit how long it encodes without a pause. So this number reflects an entry's encoding time,
+and exceeds its real overhead in bytes.
 """
 
 

@@ -172,8 +172,8 @@ class Tables:
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the services. By default, the services that need attention come first.
 
-        `search` finds services by name, or by a version or tag that their row shows. `text` also finds them by the
-        fields `health`, `states` and `interfaces`.
+        `search` matches a service's name, and the `versions` and `tags` in the reply, which lists only the most
+        frequent ones. `text` also finds them by the fields `health`, `states` and `interfaces`.
 
         A service that has lost all its instances has the health `dead` if they failed, and otherwise `empty`.
         """

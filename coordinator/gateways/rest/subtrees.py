@@ -408,7 +408,7 @@ class SubtreeApi:
     async def summarise_export(self, call: HttpCall, query: SummaryQuery) -> ExportSummary:
         """Counts the selected keys, and how many of them an export would leave out.
 
-        An export leaves out keys that belong to sessions, locks, and the cluster's own records.
+        An export leaves out locks, service instances, the cluster's own records, and keys that belong to a session.
         """
         node, selector = call.node, with_prefix(query.prefix or b"")
         if query.key is not None:

@@ -139,7 +139,10 @@ def _export_tls(folder: Path) -> str:
 
 
 def command(name: str, module: str) -> str:
-    """Returns what to type in another terminal to run the command `name`, or `module` if that command is missing."""
+    """Returns what to type in another terminal to run the command `name`.
+
+    If that command is not installed, the result runs `python -m` with `module` instead.
+    """
     installed = Path(sys.executable).parent / name
     if sys.prefix == sys.base_prefix and shutil.which(name):
         return name
