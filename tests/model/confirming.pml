@@ -25,12 +25,13 @@
 typedef Request {
     byte asker;
     byte named_term;  /* This is NO_TERM unless the request is in flight. */
-    short must_see    /* These entries were committed when the read began. */
+    short must_see    /* Only the check knows this: the entries that were committed when the read began. */
 }
 Request request;
 
 /* A read begins on m, which follows the leader of term t and need not have that term on disk. The request arrives at
- * once. If the leader lacks a committed entry, a copy also stays in flight.
+ * once. If the leader lacks a committed entry, a copy also stays in flight, because that leader may be elected again
+ * and answer the copy in a later term.
  * Code: Reads._send_request, Replica.confirming_term, Dispatcher.receive */
 ACTION(read(m, t),
     WHEN STILL_LED(t)
@@ -62,7 +63,8 @@ ACTION(answer_late_read(l),
 }
 
 /* Leader l renews a session. Member m sent the request at any earlier time, and named no term or that of l. In the
- * second case, m checks its term again when the reply arrives. The worst case is that it arrives at once.
+ * second case, m checks its term again when the reply arrives. The worst case is that it arrives at once. The first
+ * case never confirms, unless a test removes same_term.
  * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
 ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
     if
@@ -75,13 +77,14 @@ ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
 /* ---- With a probe ---- */
 
 /* Member m waits for probe[m]. If m is the leader, the probe serves the reads and keep-alives of all clients.
- * Otherwise it serves a read by which m catches up after a loss (see losses.pml). */
+ * Otherwise it serves a read by which m catches up after a loss (see losses.pml). Until you have read that file, assume
+ * that m is the leader, and that COUNTS_FOR is true. */
 typedef Probe {
     byte in_term;      /* This is the leader's term while the probe runs, and otherwise NO_TERM. */
     byte answers;      /* These members have answered. */
     short index;       /* This is the result of the read: the leader's commit index when the probe began. */
-    bool stale_read;   /* That index lacked a committed entry, so the probe must not succeed. */
-    bool late_renewal  /* The leader renewed sessions after it was replaced, so the probe must not succeed. */
+    bool stale_read;   /* Only the check knows this: that index lacked a committed entry. */
+    bool late_renewal  /* Only the check knows this: the leader renewed sessions after it was replaced. */
 }
 Probe probe[MEMBERS];
 

@@ -1,9 +1,11 @@
 /* A faulty disk may lose the end of a member's journal, which holds its log, term and vote. The member notices that at
  * its next start, because a separate file records where the journal ended, with the term and the vote. That record is
  * not synced. So it is EXACT if only the process has restarted, and INEXACT (perhaps too old) if the machine has.
+ * A loss that the record is too old to reveal is not modelled.
  *
  * The addition: until the member has caught up, it does not campaign, and it votes in only two cases.
- *   1. The record is EXACT, and the candidate's log reaches the recorded end. It could have had this vote anyway.
+ *   1. The record is EXACT, and the candidate's log reaches the recorded end. The member could have granted this
+ *      vote without the loss, too.
  *   2. The candidate is its partner, which means the only other member. A partner belongs to every majority, so it has
  *      all committed entries.
  * With an INEXACT record, the member may have forgotten a term, so no leader but a partner may count its replies. */
@@ -19,7 +21,8 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 
 /* ---- The rules ---- */
 
-/* Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
+/* This is one conditional expression: case 1 if the candidate reaches an exact record, and otherwise case 2.
+ * Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
 #define MAY_VOTE_AFTER_LOSS(m, c) ( \
     RULE(record_exact, loss[m] == EXACT) && RULE(record_reached, REACHES(disk_log[c], recorded_end[m])) \
     -> RULE(own_log_reached, UP_TO_DATE(disk_log[c], disk_log[m])) \
@@ -50,6 +53,7 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 
 /* Member m restarts with any prefix of what it once had of the log of term t, and finds a record of the given kind. An
  * INEXACT record is taken at its worst: it reveals the loss, and nothing else. This may be the second loss in a row.
+ * Losing a truncation brings older entries back, so t chooses which leader's log remains.
  * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
 ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     d_step {
@@ -69,7 +73,7 @@ ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     }
     cut_anywhere(disk_log[m]);
     d_step {
-        /* Only an EXACT record restores the term and the vote. */
+        /* At worst, an INEXACT record is too old to restore the term and the vote. */
         if :: RULE(term_restored, kind == INEXACT) -> term[m] = LAST_TERM(disk_log[m]) :: else fi;
         if :: RULE(vote_restored, kind == INEXACT) -> voted[m] = false :: else fi;
         /* A candidate has its voters confirm their votes before it leads, so a forgotten vote no longer counts. */
@@ -91,6 +95,7 @@ ACTION(recognise_partner(m, c),
     partner[m] = ONLY(c)
 }
 
+/* A probe that has succeeded keeps its index, while a cancelled one does not. */
 #define COMPLETED_READ(m) ( \
     !EMPTY(probe[m].index) \
     && probe[m].in_term == NO_TERM \
@@ -124,7 +129,8 @@ inline record_log_change(m, previous) {
     forget_failed_removals(m)
 }
 
-/* The code does this at a start, which may come at any time.
+/* If an intact log still has a voter, its removal never took effect. The code checks that at a start,
+ * which may come at any time.
  * Code: Recovery.forget_failed_removals */
 inline forget_failed_removals(m) {
     if :: loss[m] == INTACT -> DROP(removed[m], VOTERS_OF(disk_log[m])) :: else fi

@@ -1,4 +1,5 @@
 /* The variables and the notation. A log is a set of entries, and an index is represented by the log up to that index.
+ * For example, the commit index 2 is stored as the first two entries, and INCLUDES(a, b) means that a has reached b.
  * The types only give sizes. Everything begins as 0, which is also false and the empty set NONE.
  *
  *   ONLY(m), PAIR(m, c)                    the sets {m} and {m, c}
@@ -21,7 +22,7 @@
  *   CHANGES_IN(log)                        the entries that change the configuration
  *   CHANGED_SINCE_REMOVAL(log, m)          whether the log has the removal of m, and a later change
  *   mark_change(entry, meaning)            gives the entry the meaning adds[m], promotes[m] or removes[m]
- *   record_met(m, others)                  ADD(met[m], others)
+ *   record_met(m, others)                  ADD(met[m], others), except for the initial voters, which m always knows
  *   clear_probe(m), cancel_probes(t)       reset probe[m], or all probes that run in term t (see confirming.pml)
  *   cancel_reads(m)                        resets probe[m], and `request` if m has sent it
  *
