@@ -158,13 +158,13 @@ class TlsMismatch(Unavailable):
 
 
 class DeadlineExceeded(CoordinatorError, TimeoutError):
-    """The timeout of the call has passed. A write that times out raises another error; see OutcomeUnknown."""
+    """The timeout of the call has passed. A write that times out raises OutcomeUnknown or Unavailable instead."""
 
 
 class LockTaken(DeadlineExceeded):
     """The wait for a lock, a semaphore's permit or a leadership has timed out.
 
-    The cluster has answered that other clients still hold it.
+    The cluster was reachable, but other clients held the lock, all permits or the leadership.
     """
 
 
@@ -212,8 +212,8 @@ class NoInstance(CoordinatorError):
 class NotUsableHere(CoordinatorError, RuntimeError):
     """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
 
-    It also protects your data in tests. A test that uses one of Coordinator's pytest fixtures gets this error if it
-    calls your own cluster instead of the test cluster.
+    This error is also raised if a test uses one of Coordinator's pytest fixtures, but calls a cluster other than the
+    test cluster. That protects your real data.
     """
 
 

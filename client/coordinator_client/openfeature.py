@@ -51,7 +51,7 @@ class FlagProvider(AbstractProvider):
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> None:
-        """`cluster` is either the cluster's endpoints or a client. The provider does not close a given client.
+        """`cluster` is either the cluster's endpoints or a client. If you pass a client, you have to close it yourself.
 
         `keep_in` is a file in which the flags are stored, so that the program can start while no node answers.
         `keep_in` and `keep_wait_s` mean the same as for `Client.flags`.

@@ -51,7 +51,10 @@ class Tls:
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Self | None:
-        """Reads COORDINATOR_CACERT, _CERT, _KEY and _SERVER_NAME, as `coordctl` does. Returns None if none is set."""
+        """Returns the TLS settings from the environment variables that `coordctl` uses, or None if none is set.
+
+        The TLS variables are COORDINATOR_CACERT, COORDINATOR_CERT, COORDINATOR_KEY and COORDINATOR_SERVER_NAME.
+        """
         found = {
             name: environment.get(variable, "").strip() or None
             for name, variable in VARIABLES.items()

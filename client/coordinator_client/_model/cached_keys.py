@@ -27,7 +27,7 @@ class CacheChange:
     kv: KeyValue | None
     """The current key and value; None if the key was deleted."""
     prev: KeyValue | None
-    """The key and value as they were last reported to this iterator or callback; None if the key is new to it."""
+    """The key and value as last reported to the receiver of this change; None if the receiver did not know the key."""
     revision: int
     """The revision of the cache after the change."""
     cause: Cause = Cause.UNSPECIFIED

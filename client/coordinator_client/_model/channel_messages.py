@@ -30,7 +30,7 @@ class ChannelMessage:
 
 @dataclass(frozen=True)
 class ChannelInfo:
-    """A channel that is in use."""
+    """The statistics of a publish/subscribe channel."""
 
     name: bytes
     subscribers: int

@@ -27,7 +27,7 @@ class Quota:
     limits: Mapping[str, int]
     """The limits, keyed by the names of the arguments of `Client.set_quota`."""
     used: Mapping[str, int]
-    """The amounts in use, keyed like `limits`, but without `writes_per_s`.
+    """How much of each limit is in use. The keys are the same as in `limits`, except that `writes_per_s` is missing.
 
     Watches are only counted on the member that answered.
     """
@@ -35,7 +35,7 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """How much one user consumes of the resources that all users share."""
+    """One user's consumption of the cluster's resources, such as keys, sessions and watches."""
 
     user: str
     """The name of the user; empty for the total of all callers without a login."""
@@ -47,7 +47,7 @@ class Usage:
     watches: int
     """The number of the user's watches on the member that answered.
 
-    Subscriptions, streams, connections and writes are also counted on that member only.
+    The fields `subscriptions`, `streams`, `connections` and `writes` also cover only that member.
     """
     subscriptions: int
     streams: int

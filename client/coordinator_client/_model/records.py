@@ -41,9 +41,9 @@ class Member:
     connected: bool
     """Whether the member that answered is connected to this member. It counts as connected to itself."""
     voter: bool = True
-    """Whether the member votes. False means that it is a learner, which receives all entries but does not vote."""
+    """Whether the member votes. False means that it is a learner, which only replicates the Raft log."""
     lag: int | None = None
-    """The number of committed entries that the member has not applied yet; None if not requested or unknown."""
+    """How many committed Raft log entries the member has not applied yet; None if not requested or unknown."""
     join_secret: str = field(default="", repr=False)
     """The secret that the new member's node must be started with, as `--join-secret`.
 
@@ -94,7 +94,7 @@ class MemberStatus:
     """A hash of the member's state, in hexadecimal; empty if not requested."""
     uptime_s: float = 0.0
     state_size_bytes: int = 0
-    """The total size of the keys, their history, the sessions, and the replies kept in case a write is retried."""
+    """The total size of the member's state: keys, key history, sessions, and cached replies to writes."""
     history_size_bytes: int = 0
     state_size_bytes_max: int = 0
     """The limit for `state_size_bytes`. Above it, writes that add to the state are refused."""
@@ -106,11 +106,11 @@ class MemberStatus:
     format: int | None = None
     """The version of the data format (of the state and the Raft log) in use; None if the member does not report it."""
     format_max: int | None = None
-    """The newest format version that the member supports."""
+    """The newest version of the data format (of the state and the Raft log) that the member supports."""
     format_held: bool = False
     """Whether this member keeps the cluster on an older data format, so that nodes can still be downgraded.
 
-    `Client.finalize_upgrade` ends that.
+    `Client.finalize_upgrade` switches the cluster to the newest format.
     """
     certificate_expiry: datetime | None = None
     """The earliest expiry time of the certificates and CAs that the member uses; None if it reports none."""

@@ -155,12 +155,13 @@ class KeyVersion:
 class EventBatch:
     """One item from a watch: all matching events of one revision, a snapshot of the keys, or a progress mark.
 
-    A progress mark (etcd's progress notification) has no events, and only tells how far the watch has got.
+    A progress mark (etcd's progress notification) has no events, and only tells up to which revision the watch has
+    reported all changes.
     """
 
     revision: int
     events: tuple[Event, ...] = ()
-    """The events in the order of the changes; empty for a snapshot and for a progress mark."""
+    """The events in the order of the changes; empty if `snapshot` or `progress` is True."""
     snapshot: bool = False
     """Whether this is a snapshot: `kvs` then has all matching keys as of `revision`, and replaces all earlier state."""
     kvs: tuple[KeyValue, ...] = ()
@@ -237,7 +238,7 @@ class RangeResult:
 
     @property
     def last(self) -> bytes:
-        """The last returned key or child; pass it as `start_after` to continue. Empty if there is none."""
+        """The last key or entry of `children` that was returned, or empty. Pass it as `start_after` to continue."""
         return max([kv.key for kv in self.kvs[-1:]] + list(self.children[-1:]), default=b"")
 
 

@@ -23,7 +23,7 @@ TARGET_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class WebhookDelivery:
-    """A request to the target of a webhook, and the result of its last attempt."""
+    """A request to the URL of a webhook, and the result of its last attempt."""
 
     time: datetime | None
     revision: int
@@ -31,14 +31,14 @@ class WebhookDelivery:
     attempts: int
     duration_s: float
     status: int | None
-    """The HTTP status of the target's answer; None if there was no answer."""
+    """The HTTP status with which the webhook's URL answered; None if there was no answer."""
     error: str
-    """Why the attempt failed; empty if the target accepted the request."""
+    """Why the attempt failed; empty if the server at the webhook's URL accepted the request."""
 
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """A webhook. Without `prefix`, `key` and `service`, it delivers all changes."""
+    """A webhook, which sends changes to a URL. If none of `prefix`, `key` and `service` is set, it covers all keys."""
 
     id: str
     url: str
@@ -50,16 +50,16 @@ class Webhook:
     state: str
     """The webhook's state: `active`, `paused`, or `failing` while a failed request is being retried."""
     gone: bool
-    """Whether the webhook is paused because its target answered 410 (Gone)."""
+    """Whether the webhook is paused because its URL answered with HTTP status 410 (Gone)."""
     revision: int
-    """The revision up to which all changes are delivered. It may lag behind the deliveries by about a second."""
+    """The revision up to which all changes are delivered. This number may be about a second out of date."""
     behind: int
     """How many revisions the cluster is ahead of `revision`; 0 if no change is waiting to be delivered."""
     error: str
     """Why the last request failed."""
     failing_since: datetime | None
     retry: datetime | None
-    """The time until which the webhook waits because its target sent `Retry-After`; None if it does not wait."""
+    """The time until which the webhook waits because of a `Retry-After` response header; None if it does not wait."""
     deliveries: tuple[WebhookDelivery, ...]
     """The webhook's most recent requests to its URL, newest first."""
     secret: str = field(default="", repr=False)

@@ -95,10 +95,10 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
     Python runs signal handlers only while the main thread is awake, so an idle main thread must wake up about once a
     second. `threading.Event().wait()` without a timeout can miss the signal.
 
-    After the signal, no instance of this process becomes healthy again, and new registrations begin as `draining`. A
-    warning is logged if another handler replaces this one, as `uvicorn.run` does. With a `grpc.aio` server, you can
-    call `await server.stop(grace)` in a `finally` clause. That works because this function keeps the server's own
-    `wait_for_termination` from being cancelled together with your task.
+    After SIGTERM, no instance of this process becomes healthy again, and new registrations begin as `draining`. A
+    warning is logged if other code replaces this function's signal handler, as `uvicorn.run` does. With a `grpc.aio`
+    server, you can call `await server.stop(grace)` in a `finally` clause. That works because this function keeps the
+    server's own `wait_for_termination` from being cancelled together with your task.
 
     `drain_s` is how many seconds to drain registrations that have no `drain_s` of their own. All registrations are
     deregistered together, after the longest of their drain times. `exit_timeout_s` is how many seconds the program then

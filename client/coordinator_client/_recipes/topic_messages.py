@@ -39,8 +39,9 @@ class TopicMessage:
     revision: int
     """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`.
 
-    Several messages can share one revision, for example after the topic's keys were moved. All but the last of them
-    then have a negative number here. That number encodes the message's exact position, and works as `after` too.
+    Several messages can share one revision, for example after the topic's keys were moved to another prefix. All but
+    the last of them then have a negative number here. That number encodes the message's exact position, and works as
+    `after` too.
     """
 
     @property

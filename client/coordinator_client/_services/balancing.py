@@ -131,7 +131,7 @@ class LeastOutstanding:
 class PowerOfTwo:
     """Chooses the less busy of two random instances.
 
-    That spreads the load almost as evenly as comparing all instances (Mitzenmacher 2001).
+    Comparing two random instances spreads the load almost as evenly as comparing all instances (Mitzenmacher 2001).
 
     Unlike LeastOutstanding, this policy does not make many clients choose the same instance at once.
     """
@@ -153,10 +153,10 @@ class ConsistentHash:
 
     When an instance is added or removed, most keys stay with the same instance as before (Karger 1997).
 
-    An instance's id determines which keys it gets. If it was registered without an id, its address and port are used
-    instead, so it gets the same keys after a restart. If several such instances have the same address and port, their
-    additional ports (`ports`) are used as well. Calls without a key, or with an empty one, go to random instances, and
-    the first such call logs a warning.
+    An instance's id determines which hash keys are routed to it. If the instance was registered without an id, its
+    address and port are used instead, so it gets the same keys after a restart. If several such instances have the same
+    address and port, their additional ports (`ports`) are used as well. Calls without a key, or with an empty one, go
+    to random instances, and the first such call logs a warning.
     """
 
     def __init__(self) -> None:
@@ -202,7 +202,8 @@ class ConsistentHash:
 class ZoneFirst:
     """Prefers the instances of one zone, and uses all instances if that zone has too few.
 
-    Another policy, `then`, chooses among the preferred instances.
+    This policy only narrows the instances down by zone. `then` is the policy that chooses one of the remaining
+    instances.
     """
 
     def __init__(self, zone: str, then: Policy | None = None, *, at_least: int = 1) -> None:
@@ -240,7 +241,8 @@ class _Record:
 class Call:
     """One call to an instance. As a context manager, it reports the result: an exception is a failure of the instance.
 
-    A cancellation or Ctrl-C, which don't derive from `Exception`, counts as neither a success nor a failure.
+    If the `with` block ends with an exception that does not derive from `Exception`, such as `CancelledError` or
+    `KeyboardInterrupt`, the call counts as neither a success nor a failure.
 
     Some errors are not the instance's fault, such as HTTP status 404. Raise them after the `with` block, or the
     balancer counts them as failures and may stop calling a healthy instance. If a library raises them within the block,
@@ -298,7 +300,7 @@ class Balancer(forks.Checked):
     ) -> None:
         """`instances` is a function that returns all instances, such as `ServiceView.instances`.
 
-        The function must return the same object as long as the instances don't change.
+        The function passed as `instances` must return the same object as long as the instances don't change.
 
         If `tag` or `zone` is given, only instances with that tag or in that zone are used. With `ejection=None`, no
         instance is ever ejected. A policy must not be used by several balancers.
@@ -331,7 +333,9 @@ class Balancer(forks.Checked):
         *,
         avoid: Callable[[Instance], bool] | None = None,
     ) -> Call:
-        """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy or spare.
+        """Chooses an instance, and returns a `Call` to it.
+
+        Raises NoInstance if there is neither a healthy instance nor a fallback instance (see `Instance.spare`).
 
         `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID is converted to a
         string, so 42 and "42" are the same key. An instance for which `avoid` returns True only gets the call if there

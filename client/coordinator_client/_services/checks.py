@@ -83,7 +83,7 @@ class _ActiveCheck(Check):
     successes_before_passing: int = 1
     """The number of successful runs in a row that make the check passing."""
     initial: str = "starting"
-    """The result before the first run. With `starting`, the instance is not healthy before a run has succeeded."""
+    """The check's status before its first run. With `starting`, the instance is unhealthy until a run succeeds."""
     if TYPE_CHECKING:
         interval_s: float = 10.0
         timeout_s: float = 2.0

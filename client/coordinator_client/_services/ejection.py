@@ -14,13 +14,13 @@ from coordinator_common import validation
 
 @dataclass(frozen=True)
 class Ejection:
-    """The rule for ejecting an instance whose calls fail.
+    """The rule by which a balancer ejects an instance whose calls fail, that is, stops calling it for a while.
 
     An ejected instance gets no calls from this balancer for a while, although the cluster lists it as healthy.
     """
 
     failures: int = 5
-    """The number of failed calls in a row after which an instance is ejected."""
+    """The number of failed calls in a row after which the balancer stops calling an instance for a while."""
     pause_s: float = 10.0
     """How long an ejection lasts.
 

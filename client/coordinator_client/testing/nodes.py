@@ -274,7 +274,7 @@ class Nodes(Sequence[Node]):
                     time.sleep(POLL_S)
 
     def close(self) -> None:
-        """Kills all nodes. Their data remains in the folder."""
+        """Kills all nodes. Their data directories are not deleted."""
         for node in self._nodes:
             node.kill()
 

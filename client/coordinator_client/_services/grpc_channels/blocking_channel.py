@@ -68,10 +68,11 @@ def grpc_channel(
     For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` is the name of a port in
     `Instance.ports`, which is called instead of the main port; instances without a TCP port of that name get no calls.
     `hash_key` names the metadata entry of a call that ConsistentHash uses as the key. `drain_s` is how many seconds
-    calls may continue after their instance was removed or began to drain; None means no limit. `credentials`, `options`
-    and `compression` are used for the connection to each instance. Without `credentials`, the connections are insecure.
+    calls may continue after their instance was removed or got the status `draining`; None means no limit.
+    `credentials`, `options` and `compression` are used for the connection to each instance. Without `credentials`, the
+    connections are insecure.
 
-    Raises InvalidArgument for an invalid argument. Close the channel before you close the view.
+    Raises InvalidArgument for an invalid argument. Close the channel before you close its `ServiceView`.
     """
     table = SubchannelTable(
         view.service, policy=policy, tag=tag, zone=zone, ejection=ejection, port=port
