@@ -182,7 +182,7 @@ def show_change(what: str, one: Member) -> None:
 def move_leader(target: str | None) -> None:
     """Transfers the leadership to another member. The default is the voter with the most complete log.
 
-    Writes wait during the transfer.
+    Writes are delayed while the leadership is being transferred.
     """
     with options().connect() as client:
         leader = client.transfer_leadership(target)
@@ -193,7 +193,8 @@ def move_leader(target: str | None) -> None:
 def upgrade() -> None:
     """Completes an upgrade by switching the cluster to the new data format.
 
-    This step is needed if the nodes have the setting hold_format, which keeps the cluster on the old format.
+    `upgrade finalize` is needed if the nodes have the setting hold_format, which keeps the cluster on the previous
+    release's data format.
     """
 
 

@@ -345,7 +345,8 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="With --percent 100, replace the document even if that undoes changes made since the rollout began.",
+    help="With --percent 100, replace the current document with the new version, even if that undoes changes made "
+    "since the rollout began.",
 )
 @shared_options
 def rollout(

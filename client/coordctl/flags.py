@@ -363,7 +363,8 @@ def rollout(name: str, percent: float, variant: str | None, resume: bool) -> Non
 def disable(name: str) -> None:
     """Disables flag NAME, so that every program uses the default value in its own code.
 
-    That default may turn the feature on. To turn the feature off for everybody, use `flag off`.
+    A disabled flag may leave the feature on, because each program then uses the default value in its own code. To turn
+    the feature off for everybody, use `flag off`.
     """
     change(name, lambda definition: msgspec.structs.replace(definition, state=DISABLED))
     printer = options().printer

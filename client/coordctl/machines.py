@@ -93,8 +93,8 @@ def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
     MACHINE is an address or a name. A draining instance gets no new work, and finishes its current work. The command is
     safe to repeat.
 
-    Instances that were already draining or in maintenance keep that state, even after --off. Exits with 1 if an
-    instance could not be changed or you lack the right to see all services. Exits with 3 if no instance runs on
+    Instances that were draining or in maintenance before this command ran keep that state, even after --off. Exits with
+    1 if an instance could not be changed or you lack the right to see all services. Exits with 3 if no instance runs on
     MACHINE.
     """
     request = registry_pb2.DrainMachineRequest(

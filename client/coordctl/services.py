@@ -328,7 +328,7 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
     The list of services begins with those that are dead or down. A service is dead if it has lost all its instances
-    through failures. It is down if none of its instances is healthy and some are critical.
+    through failures. It is down if none of its instances is healthy and some are in the state critical.
 
     If service NAME has no instances, the error message says when and why its last instance was removed, provided that
     the cluster's history still has that change.
@@ -544,10 +544,10 @@ def show_change(change: Change, names: ServiceNames) -> None:
     type=arguments.text,
     help="The reason for the change, which other users can see.",
 )
-@click.option("--off", is_flag=True, help="Set the state back to passing.")
+@click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
 @shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
-    """Sets INSTANCE of SERVICE to draining. It gets no new work and finishes its current work.
+    """Marks INSTANCE of SERVICE as draining. The instance gets no new work and finishes its current work.
 
     Exits with 3 if there is no such instance.
     """
@@ -563,10 +563,10 @@ def drain(service: str, instance: str, note: str, off: bool) -> None:
     type=arguments.text,
     help="The reason for the change, which other users can see.",
 )
-@click.option("--off", is_flag=True, help="Set the state back to passing.")
+@click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
 @shared_options
 def maintenance(service: str, instance: str, note: str, off: bool) -> None:
-    """Sets INSTANCE of SERVICE to maintenance. Clients don't use it until its state changes.
+    """Puts INSTANCE of SERVICE into maintenance mode. Clients don't use it until its state changes.
 
     Exits with 3 if there is no such instance.
     """
@@ -595,7 +595,7 @@ def deregister(service: str, instance: str) -> None:
 @click.argument("service", type=arguments.text)
 @shared_options
 def dismiss(service: str) -> None:
-    """Stops reporting SERVICE as dead, which also ends its alert. Exits with 3 if it is not dead.
+    """Clears the alert that SERVICE has lost all its instances. Exits with 3 if there is no such alert.
 
     A service counts as dead after it has lost all its instances through failures. This command needs the rights to
     discover and to register the service.
@@ -626,7 +626,7 @@ def set_state(service: str, instance: str, status: str, note: str) -> None:
 )
 @shared_options
 def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
-    """Publishes proxies of a service.
+    """Directs a service's clients to proxy addresses.
 
     A proxy is an address in front of the service, such as a load balancer. While SERVICE has proxies, clients that look
     it up get the proxies instead of its instances.

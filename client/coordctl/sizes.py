@@ -89,8 +89,8 @@ def du(prefix: bytes, depth: int, limit: int, local: bool) -> None:
     """Shows the number of keys and bytes below each prefix, with the largest prefix first.
 
     The column SIZE shows the space used by the current keys. HISTORY shows the space used by their earlier versions and
-    by deleted keys. The sizes are calculated in the same way as for the cluster's size limit, the setting
-    state_size_bytes_max. Keys that you may not read are left out.
+    by deleted keys. The sizes are calculated in the same way as for the cluster's size limit (the setting
+    state_size_bytes_max). Keys that you may not read are left out.
     """
     with options().connect() as client:
         found = Measurement(client, SizesRequest(prefix=prefix, depth=depth, local=local))

@@ -31,10 +31,11 @@ def subscribers(service: str | None) -> None:
     A `?` after a service name means that the cluster has only guessed, from the calling program's address, which
     service that program belongs to.
 
-    Exits with 1 if the list is incomplete, because it was truncated or a node's data is missing.
+    Exits with 1 if the list of subscribers is incomplete, because it was truncated or a node did not report its
+    subscribers.
 
-    Needs the rights to discover and to register the service. Only the role root can see the names and addresses of
-    other users.
+    Needs the rights to discover and to register the service. Only users with the role root can see the names and
+    addresses of other users.
     """
     reply: Any
     with options().connect() as client:

@@ -142,7 +142,7 @@ def move(id: str, url: str) -> None:
 def send_test(id: str) -> None:
     """Sends a signed test request to a webhook's URL.
 
-    The request contains no changes. The command exits with 1 unless the receiver accepts it.
+    The test request contains no key changes. The command exits with 1 unless the receiver accepts it.
     """
     with options().connect() as client:
         sent = client.test_webhook(id)

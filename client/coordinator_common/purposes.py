@@ -236,7 +236,7 @@ SETTINGS = Purpose(
     "settings",
     "APPLICATION",
     "Permission to read and change this application's configuration, to read the configuration that all applications "
-    "share, and to report which version a program uses.",
+    "share, and to report which version of the configuration a program uses.",
     (
         Part(READ_WRITE, "/config/{name}/*"),
         *_parts(READ, "/config/application/*", "/system/schemas/config/{name}/*"),
@@ -273,8 +273,8 @@ APP = Purpose(
     "app",
     "NAME",
     "All permissions that an application needs: access to the keys below /NAME/ and to the settings of the service "
-    "NAME, plus "
-    f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)} with this name.",
+    "NAME. This option also implies "
+    f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)}, each with NAME as its value.",
     (
         _OWN_KEYS,
         Part(READ_WRITE, _SERVICE + services.SETTINGS),

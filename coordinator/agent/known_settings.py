@@ -55,9 +55,9 @@ GROUPS = (
           "the cluster decides whether tokens are needed. If the default policy is `deny` but the cluster has "
           "authentication off, the agent refuses all requests"),
     Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
-          f"the down policy `allow` is an error. For how tokens are checked during an outage, see {_OUTAGE}"),
+          f"`down_policy` must not be `allow`. For how tokens are checked during an outage, see {_OUTAGE}"),
     Group(HONOURED, _tls("ca_file cert_file key_file"),
-          "the TLS environment variables of `coordctl` take precedence. Changed certificates are read without a "
+          "the TLS environment variables of `coordctl` override these settings. Changed certificates need no "
           "reload"),
     Group(HONOURED, _tls("verify_outgoing verify_server_hostname"),
           "these settings need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
@@ -85,7 +85,7 @@ GROUPS = (
           "by default, a signal stops the agent without removing its host from the cluster; Consul's agent would "
           "leave the cluster"),
     Group(HONOURED, "check_update_interval",
-          "if a check is not passing, a change of its output may be written before this interval has passed"),
+          "if a check is not passing, its changed output may reach the catalog before this interval has passed"),
     Group(HONOURED, "auto_reload_config discard_check_output log_level log_json", ""),
 
     Group(REFUSED, "server", "an agent is no server: run `coordinator serve` instead"),
@@ -143,7 +143,7 @@ GROUPS = (
           "these settings can't turn off the validation of keys: a request with a key that the cluster can't store "
           "always fails"),
     Group(HARMLESS, "cloud disable_anonymous_signature disable_update_check experiments license_path reporting "
-          "snapshot_agent", "these settings are for HashiCorp's services and other programs"),
+          "snapshot_agent", "these settings configure HashiCorp's products and services, not the agent"),
 )
 
 FLAGS: dict[type, str] = {

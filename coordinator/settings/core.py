@@ -76,7 +76,7 @@ class Limits(Section):
     watch_backlog_batches_max: int = limit(
         1_000,
         "Maximum number of revisions queued for one watch. A watch that falls further behind reads the revisions "
-        "from history. If it is a watch of the `Registry` service, it starts over with the current instances "
+        "from history. A watch of service instances (the gRPC service `Registry`) gets the current list of instances "
         "instead.",
         internal=True,
     )
@@ -115,8 +115,8 @@ class Limits(Section):
     )
     bundle_size_bytes_max: int = limit(
         64 * KIB,
-        "Maximum size of a bundle, which is a batch of commands in the log that each node applies without a pause. A "
-        "larger command gets a bundle of its own.",
+        "Maximum size of a bundle, which is a batch of writes in the Raft log. A node applies a whole bundle before "
+        "it does other work. A write that exceeds this size gets a bundle of its own.",
         internal=True,
     )
     proposals_max: int = limit(
@@ -171,9 +171,9 @@ class Limits(Section):
     )
     disk_free_bytes_min: int = limit(
         128 * MIB,
-        "Minimum free disk space. A node with less space stops storing new writes, as long as the other nodes form a "
-        "working majority with enough space. If no majority of the nodes has this much space, writes that add data "
-        "are refused. 0 disables the check.",
+        "Minimum free disk space. A node with less space stops storing new writes, provided that the other nodes "
+        "have enough space and can form a majority without it. If no majority of the nodes has this much space, "
+        "writes that add data are refused. 0 disables the check.",
         least=0,
     )
     peer_frame_size_bytes_max: int = limit(
@@ -221,8 +221,9 @@ class Limits(Section):
     )
     audit_entries_per_min_max: int = limit(
         200,
-        "Maximum number of logins per minute that get their own entry in the audit log. Identical logins count as "
-        "one. The same limit applies separately to denied requests. Further events are only counted.",
+        "Maximum number of logins per minute that get their own entry in the audit log. Logins with the same user, "
+        "client address and result count as one. The same limit applies separately to denied requests. Above the "
+        "limit, the log records only the number of logins or denials.",
     )
     guard_share_percent: int = limit(
         50,
@@ -239,14 +240,15 @@ class Limits(Section):
         8_000,
         "Maximum number of HTTP clients that a node serves at once. Each HTTP/1 connection counts as one client, "
         "also on the client port. With HTTP/2, each HTTP request in progress counts as one client. Further clients "
-        "get status 503. Requests that wait for changes or keep a service instance registered may use 80% of this "
-        "limit.",
+        "get status 503. Long-running requests, which wait for changes or keep a service instance registered, may "
+        "together use at most 80% of this limit.",
         descriptors=True,
     )
     import_keys_max: int = limit(
         10_000,
         "Maximum number of keys in one copy, rename or import over HTTP, or in one bulk transaction (which `coordctl "
-        "config push` uses). Over HTTP, all keys and values together may take half of `peer_frame_size_bytes_max`.",
+        "config push` uses). Over HTTP, all keys and values together are limited to half of "
+        "`peer_frame_size_bytes_max`.",
     )
     check_interval_ms_min: int = limit(1_000, "Shortest interval that a health check may have.")
     channel_size_bytes_max: int = limit(
@@ -266,7 +268,7 @@ class Limits(Section):
     subscriber_unread_bytes_max: int = limit(
         8 * MIB,
         "Maximum total size of the unread messages queued for one subscriber. A subscriber that exceeds this limit "
-        "is cut off.",
+        "is disconnected.",
     )
     published_size_bytes_max: int = limit(
         64 * MIB,
@@ -311,7 +313,8 @@ class Timing(Section):
     )
     tick_ms: int = timing(
         20,
-        "How soon a member whose election timeout has passed checks again whether it may stand for election.",
+        "Pause before a member tries again to start an election, if it could not start one when its election timeout "
+        "expired.",
         internal=True,
     )
     request_timeout_ms_default: int = timing(
@@ -342,10 +345,10 @@ class Timing(Section):
     scrub_pause_ms: int = timing(
         1000,
         "Pause between steps of the scrub, a background scan for corrupted memory. Each step verifies that up to "
-        "1000 records in memory still match what was written. A pass over a million small keys takes 17 minutes. If "
-        "the whole history is replaced by new writes during a pass, that pass is cancelled. The next pass then runs "
-        "up to eight times as fast. Under constant heavy writes, it is possible that no pass completes. 0 disables "
-        "the scrub.",
+        "1000 records in memory still match what was written. A pass over a million small keys takes 17 minutes. A "
+        "running pass keeps compacted history in memory, and is cancelled if too much of that history piles up. The "
+        "next pass then runs up to eight times as fast. Under constant heavy writes, it is possible that no pass "
+        "completes. 0 disables the scrub.",
         least=0,
         internal=True,
     )
@@ -359,9 +362,9 @@ class Timing(Section):
     )
     guard_window_ms: int = timing(
         30_000,
-        "Period over which a service's failed instances are counted. If they are more than `guard_share_percent` of "
-        "its instances, self-preservation (the guard) keeps failing instances listed for a period of the same "
-        "length. 0 turns self-preservation off.",
+        "Period over which a service's failed instances are counted. If more than `guard_share_percent` of its "
+        "instances fail within this period, self-preservation (the guard) keeps them listed for another such period. "
+        "0 turns self-preservation off.",
         least=0,
     )
     watch_progress_ms: int = timing(
@@ -374,9 +377,10 @@ class Timing(Section):
     )
     client_greeting_ms: int = timing(
         10_000,
-        "How long a new client connection may take to start speaking HTTP/2, if `grpc_host` is `front`. If users are "
-        "set up, this is also the login timeout of gateways with a port of their own, such as Redis. With TLS, a "
-        "client first gets this much time to begin its handshake, and as much again to finish it.",
+        "How long a new client connection may take to start speaking HTTP/2, if `grpc_host` is `front`. If "
+        "authentication is on, this is also the time that a client has to log in on the port of another protocol, "
+        "such as `redis_address`. With TLS, the same timeout also applies to starting the handshake, and again to "
+        "finishing it.",
         internal=True,
     )
     client_stall_ms: int = timing(
@@ -559,7 +563,7 @@ class Settings(Section):
     )
     peer_tls_ca_file: str = file("CA certificates for verifying other nodes, in PEM.")
     peer_tls_optional: bool = switch(
-        "Also connect to nodes without TLS, so that a running cluster can be migrated to TLS."
+        "Also allow unencrypted connections between nodes, so that a running cluster can be migrated to TLS."
     )
     login_required: bool = switch(
         "Until authentication is on, serve only clients on this machine. Also refuse requests to turn authentication "

@@ -8,11 +8,11 @@ from coordinator.agent.known_settings import GROUPS, HARMLESS, HONOURED, REFUSED
 from scripts.reference.markdown import table
 
 INTRODUCTIONS = {
-    HONOURED: "These settings work as in Consul, except as remarked.",
-    REFUSED: "The agent does not start with these settings, unless they are off or empty, or have the value in the "
-    "remark.",
-    HARMLESS: "These settings change neither replies nor security, so the agent ignores them. It lists them once in "
-    "its log.",
+    HONOURED: "These settings work as in Consul, except for the differences that the table lists.",
+    REFUSED: "The agent refuses to start if one of the following settings is set. A setting is accepted only if it is "
+    "off, is empty, or has a value that its row in the table allows.",
+    HARMLESS: "The following settings affect neither the agent's replies nor its security, so the agent ignores them. "
+    "It lists them once in its log.",
 }
 
 

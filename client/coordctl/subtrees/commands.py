@@ -65,9 +65,9 @@ _delete = click.option(
 _whole_prefix = click.option(
     "--whole-prefix",
     is_flag=True,
-    help="Let --delete remove keys anywhere below the destination prefix. Without this option, --delete is limited "
-    "to the part of that prefix that the source file covers. The option is also needed if the destination is the "
-    "whole store.",
+    help="Let --delete remove keys anywhere below the destination prefix. Without this option, if the source is a "
+    "file, --delete affects only the subtree that was exported to that file. The option is also needed if the "
+    "destination is the whole store.",
 )
 _to = click.option(
     "--to",
@@ -189,7 +189,7 @@ def export(
     """Writes a consistent snapshot of all keys with a prefix to FILE or standard output.
 
     The export includes ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left out.
-    FILE appears only when it is complete. Exits with 3 if there are no such keys.
+    FILE appears only when it is complete. Exits with 3 if there are no keys to export.
     """
     report, writer = Report(), ExportWriter(as_csv=as_csv)
     if from_file and file != "-" and os.path.realpath(file) == os.path.realpath(from_file):

@@ -27,7 +27,7 @@ class BackupSettings(Section):
     backup_files_min: int = limit(24, "How many of its newest backups a node keeps.")
     backup_days_min: int = limit(
         7,
-        "The number of recent days (in UTC) for which a node also keeps the day's first backup.",
+        "For how many days a node keeps the first backup of each day (in UTC), in addition to its newest backups.",
         least=0,
     )
 

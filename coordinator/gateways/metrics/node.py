@@ -72,8 +72,8 @@ class NodeCollector(Collector):
             ),
             (
                 "write_time_ahead_seconds",
-                "How far the timestamps of new writes are ahead of the cluster's time. This happens after a clock "
-                "was set too far ahead.",
+                "How far the timestamps of new writes are ahead of the cluster's time, which is the median of the "
+                "voters' clocks. They run ahead after a clock was set too far ahead.",
                 node.clock.stamps_ahead_s,
             ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
@@ -154,7 +154,7 @@ class NodeCollector(Collector):
             PREFIX + "sessions_postponed",
             "Sessions that the leader keeps past their expiry because of a problem in the cluster. Only the leader "
             "counts them. The label `cause` is `overload`, `reconnects`, `silent_member`, `leader_change` or "
-            "`outage`. `coordctl doctor` names the overloaded or silent member.",
+            "`outage`. If a member is overloaded or does not answer, `coordctl doctor` names it.",
             labels=["cause"],
         )
         for cause in POSTPONEMENT_CAUSES:
@@ -187,7 +187,7 @@ class NodeCollector(Collector):
             ("sessions_ended", "Sessions that were closed or expired.", measures.sessions_ended),
             (
                 "watches_overflowed",
-                "How often a watch fell too far behind, because its client reads slowly.",
+                "How often a watch's queue of changes overflowed because its client read too slowly.",
                 measures.watches_overflowed,
             ),
             (
@@ -228,7 +228,8 @@ class NodeCollector(Collector):
             ),
             (
                 "proposals_failed",
-                "Proposed writes that were refused, lost or not answered in time, by the `reason` of the error.",
+                "Writes that this member proposed to Raft and that failed or timed out, by the `reason` of the "
+                "error.",
                 "reason",
                 measures.proposals_failed,
             ),

@@ -80,6 +80,7 @@ class Reports(Collector):
         )
         yield CounterMetricFamily(
             "coordinator_xds_omissions",
-            "How often an instance was left out of an update for xDS clients. The log names the service.",
+            "How often a service instance was left out of an update for xDS clients, because it lacks an IP address "
+            "or a port, or because its service has too many instances. The log names the service.",
             self._omissions,
         )

@@ -101,7 +101,8 @@ def bridge_consul(
 ) -> None:
     """Mirrors service instances between a running Consul and Coordinator, both ways, until interrupted.
 
-    The exit code is 1 if, when the bridge stops, either registry is unreadable or is refusing an instance.
+    When it stops, the bridge exits with 1 if it can't read one of the two registries, or if a registry still refuses to
+    store the copy of an instance.
     """
 
     def with_token(secret: str) -> Callable[[str, str], Server]:
@@ -159,7 +160,8 @@ def bridge_eureka(
 ) -> None:
     """Mirrors service instances between a running Eureka and Coordinator, both ways, until interrupted.
 
-    The exit code is 1 if, when the bridge stops, either registry is unreadable or is refusing an instance.
+    When it stops, the bridge exits with 1 if it can't read one of the two registries, or if a registry still refuses to
+    store the copy of an instance.
     """
 
     def with_user(user: str | None, variable: str) -> Callable[[str, str], Server]:

@@ -296,13 +296,15 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
     "--context",
     default="",
     metavar="NAME|DIR/",
-    help="The `coordctl` context with which to ask the cluster whether all members use the files from the previous "
-    "step.  [default: the context that `coordinator init` created in DIR, or else the cluster that `coordctl` uses]",
+    help="The `coordctl` context (saved connection settings) for reaching the cluster. The command uses it to check "
+    "that all members have completed the previous step of the CA replacement.  [default: the context that "
+    "`coordinator init` created in DIR, or else the cluster that `coordctl` uses]",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="Run the step without checking that all members use the files from the previous step.",
+    help="Run the given step of the CA replacement without checking that all members use the files from the previous "
+    "step.",
 )
 @_validity(CERTIFICATE_DAYS)
 def replace_command(folder: Path, step: str, context: str, force: bool, days: int) -> None:

@@ -68,7 +68,7 @@ in_folder = click.option(
     type=click.Path(path_type=Path),
     callback=_open,
     metavar="DIR",
-    help=f"Folder of the cluster.  [default: ${FOLDER_VARIABLE}, or .cluster in a checkout, or "
+    help=f"Folder of the cluster.  [default: ${FOLDER_VARIABLE}, or .cluster in a source checkout, or "
     "~/.local/state/coordinator/cluster]",
 )
 of_node = click.argument("node", callback=_number, metavar="N")

@@ -183,7 +183,7 @@ CONSUL = options(
 def import_etcd(**given: Any) -> None:
     """Copies a running etcd into Coordinator. Then applies further changes until it is interrupted.
 
-    At the end, it compares both stores, and exits with 1 if they differ or something was left out.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
     """
     run(etcd, "etcd", given, importing=True)
 
@@ -195,9 +195,9 @@ def import_etcd(**given: Any) -> None:
 @click.option("--to", "theirs", required=True, help="Endpoints of etcd, as host:port,...")
 @ETCD
 def export_etcd(**given: Any) -> None:
-    """Copies Coordinator into a running etcd. Then applies further changes until it is interrupted.
+    """Copies Coordinator's data into a running etcd. Then applies further changes until it is interrupted.
 
-    At the end, it compares both stores, and exits with 1 if they differ or something was left out.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
     """
     run(etcd, "etcd", given, importing=False)
 
@@ -209,8 +209,8 @@ def export_etcd(**given: Any) -> None:
 def import_zookeeper(**given: Any) -> None:
     """Copies a running ZooKeeper into Coordinator. Then applies further changes until it is interrupted.
 
-    At the end, it compares both trees, and exits with 1 if they differ or something was left out. Copies of ephemeral
-    znodes are deleted when the command exits.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied. Copies
+    of ephemeral znodes are deleted when the command exits.
     """
     run(zookeeper, "ZooKeeper", given, importing=True)
 
@@ -220,10 +220,10 @@ def import_zookeeper(**given: Any) -> None:
 @click.option("--to", "theirs", required=True, help=ZOOKEEPER_SERVERS)
 @ZOOKEEPER
 def export_zookeeper(**given: Any) -> None:
-    """Copies the znodes into a running ZooKeeper. Then applies further changes until it is interrupted.
+    """Copies Coordinator's znodes into a running ZooKeeper. Then applies further changes until it is interrupted.
 
-    At the end, it compares both trees, and exits with 1 if they differ or something was left out. Versions and
-    timestamps are not preserved, because ZooKeeper assigns its own.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
+    Versions and timestamps are not preserved, because ZooKeeper assigns its own.
     """
     run(zookeeper, "ZooKeeper", given, importing=False)
 
@@ -241,8 +241,8 @@ def export_zookeeper(**given: Any) -> None:
 def import_consul(**given: Any) -> None:
     """Copies the keys and services of a running Consul. Then applies further changes until it is interrupted.
 
-    At the end, it compares both sides, and exits with 1 if they differ or something was left out. Sessions, locks and
-    the service mesh are not copied.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
+    Sessions, locks and the service mesh are not copied.
     """
     run(consul, "Consul", given, importing=True)
 
@@ -259,9 +259,9 @@ def import_consul(**given: Any) -> None:
 def export_consul(**given: Any) -> None:
     """Copies the keys that Coordinator serves through its Consul API into a running Consul.
 
-    The command then applies further changes until it is interrupted.
+    After the initial copy, the command keeps copying changes to Consul until it is interrupted.
 
-    At the end, it compares both sides, and exits with 1 if they differ or something was left out.
+    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
     """
     run(consul, "Consul", given | {"keys_only": True}, importing=False)
 

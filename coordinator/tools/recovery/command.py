@@ -45,9 +45,10 @@ REVISION_BUMP = click.option(
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
     help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that "
-    "no revision is used twice. The new cluster's first leader also raises the revision, based on the current time. "
-    "If the data comes from a cluster that was itself restored, this option has no effect unless it exceeds 10^11. A "
-    "number of 10^14 or more leads to revisions with 16 digits.",
+    "no revision is used twice. The new cluster's first leader then raises the revision further, to a number "
+    "computed from the current time. If the data comes from a cluster that was itself restored, values up to 10^11 "
+    "have no effect. A value of 10^14 or more makes the leader use the time in microseconds, so revisions get 16 "
+    "digits.",
 )
 
 
@@ -61,10 +62,10 @@ REVISION_BUMP = click.option(
 def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -> None:
     """Makes a stopped node the only member of a new cluster.
 
-    Use it for the last surviving member of a cluster that has lost its majority for good. Writes that other members
-    acknowledged and this node never received are lost. Writes that this node received are kept, even if they were never
-    committed. First compare all folders and backups with `coordinator inspect`: even a damaged folder may hold newer
-    writes.
+    Use this command for the last surviving member of a cluster that has lost its majority for good. Writes that other
+    members acknowledged and this node never received are lost. Writes that this node received are kept, even if they
+    were never committed. First compare all folders and backups with `coordinator inspect`: even a damaged folder may
+    hold newer writes.
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
@@ -100,10 +101,10 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
 def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags: Any) -> None:
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
-    Run it for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision; then start
-    the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment. Without
-    --cluster, the members come from the setting `cluster`. The command then fails if the snapshot shows that this
-    setting is out of date.
+    Run this command for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision;
+    then start the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
+    Without --cluster, the members come from the setting `cluster`. In that case, the command fails if the snapshot
+    shows that the setting lists an outdated set of members.
     """
     # Skip the security check of the listening addresses. This command opens no port, and `serve` checks them later.
     flags["insecure"] = True
@@ -162,9 +163,9 @@ def given_command(name: str, argument: str) -> str:
 def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning: bool) -> None:
     """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
 
-    Given several backups or folders of stopped members, the command compares them, and prints the recovery steps that
-    save the most data. It exits with 1 if something is damaged, or if the given folders and backups may hold
-    conflicting writes and you must choose among them.
+    Given several paths, each a backup or a stopped member's data folder, the command compares them, and prints the
+    recovery steps that save the most data. It exits with 1 if something is damaged, or if the given folders and backups
+    may hold conflicting writes and you must choose among them.
     """
     if planning or others:
         damage, plan = compare([Path(each) for each in (path, *others)])

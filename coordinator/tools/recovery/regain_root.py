@@ -44,8 +44,9 @@ PAUSE_S = 0.05
 def regain_root(data_dir: Path, user: str) -> None:
     """Gives a user a new password and the role root, without a login.
 
-    Run it as root or as the node's user, while the cluster has a majority. It reads the password from the terminal
-    or from standard input. The node's audit log records the change.
+    Run this command as the system's root user, or as the system user that runs the node. A majority of the voters must
+    be running. The command reads the new password from the terminal or from standard input. The node's audit log
+    records the change.
     """
     if read_identity(data_dir) is None:
         raise ConfigError(f"the data folder {data_dir} holds no member")

@@ -56,8 +56,9 @@ SETUP_DIR = click.option(
 def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None:
     """Prepares a cluster with mutual TLS and authentication, with a node on each HOST.
 
-    Writes a folder for each machine, with its certificate, settings and systemd unit, and one for the administrator.
-    It connects to no machine, overwrites nothing, and prints the remaining steps. Nodes are named n1, n2 and so on.
+    Writes a folder for each machine, with that machine's certificate, settings and systemd unit. Another folder is
+    written for the administrator. The command connects to no machine, overwrites nothing, and prints the remaining
+    steps. Nodes are named n1, n2 and so on.
     """
     machines = machines_of(hosts)
     try:
@@ -80,10 +81,10 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
 def setup() -> None:
     """Adds and removes members of a running cluster that `coordinator init` created.
 
-    Each command connects to the cluster with the administrator's certificate, and makes its change. It writes the new
-    member list into all settings files and `coordctl` contexts in the folder that `coordinator init` wrote. It then
-    prints the commands that install the changed files on the machines. A command may be repeated, even after an
-    interruption.
+    Each subcommand connects to the cluster with the administrator's certificate, to change or read the member list. It
+    writes the new member list into all settings files and `coordctl` contexts in the folder that `coordinator init`
+    wrote. It then prints the commands that install the changed files on the machines. A command may be repeated, even
+    after an interruption.
     """
 
 
@@ -91,9 +92,9 @@ def setup() -> None:
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
 @SETUP_DIR
 def add(hosts: tuple[str, ...], folder: Path) -> None:
-    """Adds a member for each HOST, and writes the folder to install there.
+    """Adds a member for each HOST, and writes a folder with the files to install on that host.
 
-    The folder has a new certificate, and settings based on those of an existing node.
+    The folder for each HOST contains a new certificate, and settings based on an existing node's settings.
     """
     echo_lines(Setup(folder).add(hosts))
 
@@ -102,7 +103,7 @@ def add(hosts: tuple[str, ...], folder: Path) -> None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @SETUP_DIR
 def remove(names: tuple[str, ...], folder: Path) -> None:
-    """Removes members for good, and deletes their folders. Their nodes stop."""
+    """Removes members for good, and deletes their subfolders in --dir. Their nodes stop."""
     echo_lines(Setup(folder).remove(names))
 
 
@@ -111,7 +112,7 @@ def remove(names: tuple[str, ...], folder: Path) -> None:
 def update(folder: Path) -> None:
     """Writes the cluster's current member list into the folder that `coordinator init` wrote.
 
-    Run it after you have changed the members in another way, such as with `coordctl member`.
+    Run this command after you have changed the members without `coordinator setup`, such as with `coordctl member`.
     """
     echo_lines(Setup(folder).update())
 
@@ -145,10 +146,10 @@ def systemd() -> None:
 def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
     """Installs and starts the node from the folder that `coordinator init` wrote for this machine.
 
-    DIR is that folder, or - for a tar archive of it on standard input. The command creates the user `coordinator`, and
-    writes to /etc/coordinator and /etc/systemd/system. If the node is already installed, the command replaces only the
-    node's certificate and the setting `cluster`. The setting is replaced only if its new value lists the cluster's
-    current members. Neither change restarts the node.
+    DIR is the folder that `coordinator init` wrote for this machine, or - to read a tar archive of that folder from
+    standard input. The command creates the user `coordinator`, and writes to /etc/coordinator and /etc/systemd/system.
+    If the node is already installed, the command replaces only the node's certificate and the setting `cluster`. The
+    setting is replaced only if its new value lists the cluster's current members. Neither change restarts the node.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
     echo_lines(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
@@ -173,15 +174,15 @@ def switch(environment: str | None, allow_outage: bool) -> None:
 @click.option(
     "--cluster",
     metavar="NAME=HOST:PORT,...",
-    help="The members of the new cluster. They are also written to the installed setting `cluster`.  [default: the "
-    "installed setting, unless it is outdated]",
+    help="The members of the new cluster. They are also written to the setting `cluster` of the installed node. This "
+    "option is required if that setting lists an outdated set of members.  [default: the members in that setting]",
 )
 @REVISION_BUMP
 def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
     """Restarts the installed node with the data of a snapshot FILE; - is standard input.
 
-    Run it on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is kept
-    beside the new one.
+    Run this command on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is
+    kept beside the new one.
     """
     source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
     try:
@@ -196,7 +197,7 @@ def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
 def uninstall() -> None:
     """Uninstalls this machine's node, which must already have been removed from its cluster.
 
-    The command stops the service, and deletes its unit, settings and certificates. The data folder is renamed, and
-    backups are kept.
+    The command stops the node's systemd service, and deletes its unit, settings and certificates. The data folder is
+    renamed, and backups are kept.
     """
     echo_lines(Service().uninstall())
