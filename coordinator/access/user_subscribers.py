@@ -61,7 +61,10 @@ class Coverage(Struct, kw_only=True):
     ]
     not_seen: Annotated[
         str,
-        Meta(description="A text that lists the ways of using a service that no node can observe."),
+        Meta(
+            description="A note for display that says which kinds of clients the nodes can't detect as "
+            "subscribers."
+        ),
     ] = NOT_SEEN
 
 
@@ -71,8 +74,8 @@ class Subscriber(Struct, kw_only=True, gc=False):
     user: Annotated[
         str | None,
         Meta(
-            description="The subscriber's user; empty if it has not logged in. It is null for another user, unless "
-            "the caller has the role root."
+            description="The user name with which the subscriber logged in, or empty if it did not log in. A caller "
+            "without the role root gets null for other users' subscribers."
         ),
     ]
     address: Annotated[
@@ -92,30 +95,33 @@ class Subscriber(Struct, kw_only=True, gc=False):
     services: Annotated[
         tuple[str, ...],
         Meta(
-            description="Up to 10 services that the subscriber itself has registered over the same connection."
+            description="Up to 10 services that the subscriber itself has registered over the connection that it "
+            "uses to subscribe."
         ),
     ]
     guessed: Annotated[
         bool,
         Meta(
-            description="True if `services` is only a guess, based on the instances at the subscriber's address. If "
-            "the subscriber's user has registered some of those instances, only they count."
+            description="True if the field `services` was guessed from the instances that are registered at the "
+            "subscriber's network address. If the subscriber's user registered some of those instances, the guess "
+            "ignores the other instances."
         ),
     ]
     follows_all: Annotated[
         bool,
         Meta(
-            description="True if the subscriber follows many or all services, so it may not need this particular "
-            "service."
+            description="True if the subscriber watches many or all services at once, so it may not need this "
+            "particular service."
         ),
     ]
     watches: Annotated[
-        int, Meta(description="The number of the subscriber's open watches and queries.")
+        int, Meta(description="The number of the subscriber's open watches and blocking queries.")
     ] = 0
     idle_s: Annotated[
         int,
         Meta(
-            description="The seconds since the subscriber's last lookup; 0 while it has an open watch or query."
+            description="The number of seconds since the subscriber last looked up the service. It is 0 while the "
+            "subscriber has a watch or a blocking query open."
         ),
     ] = 0
 
@@ -135,32 +141,36 @@ class ServiceSubscribers(Struct, kw_only=True):
 
 
 class Dependency(Struct, kw_only=True, gc=False):
-    """An edge of the dependency graph: a group of subscribers, and the service that they follow."""
+    """An edge of the dependency graph: a group of clients, and the service whose instances they watch or look up."""
 
     caller: Annotated[
         str,
         Meta(
-            description="The service that the subscribers provide; empty if they provide none, or if it is not "
-            "known."
+            description="The name of the dependent service, whose instances watch or look up `service`. It is empty "
+            "if the dependent clients are not known to be instances of any service."
         ),
     ]
     user: Annotated[
         str,
         Meta(
-            description="The subscribers' user. It is set only if `caller` is empty and the requester may see the "
-            "user."
+            description="The user name with which the dependent clients logged in. It is set only if the field "
+            "`caller` is empty, and if you have the right to see this name."
         ),
     ]
     service: Annotated[
         str,
         Meta(
-            description="The service that the subscribers follow; empty if they follow many or all services."
+            description="The service whose instances the dependent clients watch or look up. It is empty if they "
+            "watch many or all services at once."
         ),
     ]
     subscribers: int = 0
     guessed: Annotated[
         bool,
-        Meta(description="True if `caller` is only a guess, based on the subscribers' addresses."),
+        Meta(
+            description="True if the service name in the field `caller` was guessed from the network addresses "
+            "of the dependent clients."
+        ),
     ] = False
 
 

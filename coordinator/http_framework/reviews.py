@@ -13,13 +13,13 @@ NAMES_MAX = 8
 
 
 class Review(Struct, kw_only=True):
-    """The result of validating a value without writing it."""
+    """The result of validating a configuration document or a flag definition without storing it."""
 
     fault: (
         Annotated[
             str,
             Meta(
-                description="Why the value is invalid. The field is missing if the value is valid."
+                description="Why the submitted text is invalid. The field is missing if the text is valid."
             ),
         ]
         | UnsetType
@@ -36,7 +36,7 @@ class Review(Struct, kw_only=True):
     warnings: Annotated[
         list[str],
         Meta(
-            description="Warnings about parts of the value that may not have the expected effect."
+            description="Warnings about parts of the submitted text that may not have the expected effect."
         ),
     ] = []
 

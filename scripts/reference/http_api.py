@@ -39,7 +39,10 @@ def describe(description: str) -> Iterator[str]:
             inlined.update(small)
             yield from _operation(operation, small)
     yield "## JSON objects"
-    yield "Objects of requests mark their required fields. Objects that are only in replies mark their optional fields."
+    yield (
+        "In an object that is used in requests, fields are optional unless they are marked as required. In an "
+        "object that is used only in replies, fields are always present unless they are marked as optional."
+    )
     for name in sorted(schemas.keys() - inlined):
         yield f"### {name}"
         yield inline(schemas[name].get("description", ""))

@@ -79,7 +79,10 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
             "state."
         ),
     ]
-    checks: Annotated[list[str], Meta(description="The names of all checks that were run.")]
+    checks: Annotated[
+        list[str],
+        Meta(description="The names of all diagnostic checks that were run on the cluster."),
+    ]
     findings: list[Finding]
 
 

@@ -55,7 +55,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A rollout's original percentage and steps, from before any steps were taken or removed."""
+    """A rollout's percentage and scheduled increases as first defined, before any increase was applied or removed."""
 
     percent: float = 0
     steps: tuple[Step, ...] = msgspec.field(name="then", default=())
@@ -113,7 +113,7 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A flag."""
+    """The definition of a feature flag."""
 
     state: Literal["ENABLED", "DISABLED"] = "ENABLED"
     """If the flag is disabled, each program uses the default in its own code."""

@@ -195,7 +195,7 @@ class RolledBack(Struct, kw_only=True):
 
 
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
-    """Restores an application, or one document, as it was at a revision, in one transaction.
+    """Restores an application's configuration, or one document, as it was at a revision, in one transaction.
 
     A deleted document is not restored if its key was ephemeral (attached to a session). To roll back only if nothing
     has changed since you previewed the differences, send the `etag` from `GET /config/{application}/diff` in
@@ -266,8 +266,8 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
             Meta(
                 ge=0,
                 le=100,
-                description="The percentage of programs that get the next version. 100 makes that version the "
-                "current document, and ends the rollout.",
+                description="The percentage of programs that get the document's next version. A value of 100 makes "
+                "that version the current document, and ends the rollout.",
             ),
         ]
         | UnsetType
@@ -276,14 +276,18 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
         Annotated[
             dict[str, str],
             Meta(
-                description="Instances that have all these labels get the next version, regardless of `percent`."
+                description="Running programs that have all these labels get the document's next version, regardless "
+                "of `percent`."
             ),
         ]
         | UnsetType
     ) = UNSET
-    cancel: Annotated[bool, Meta(description="Ends the rollout and discards the next version.")] = (
-        False
-    )
+    cancel: Annotated[
+        bool,
+        Meta(
+            description="Ends the rollout, and discards the version of the document that was being rolled out."
+        ),
+    ] = False
     overwrite: Annotated[
         bool,
         Meta(
@@ -400,7 +404,7 @@ def _change(before: NextVersion | None, wanted: Rollout) -> NextVersion:
 
 
 class Fault(Struct, kw_only=True):
-    """A report from a program that keeps its previous settings, because it can't use the newest documents."""
+    """A program's report that it can't use the newest configuration documents, and keeps its previous settings."""
 
     instance: str
     profiles: list[str] = []

@@ -54,8 +54,7 @@ class Application(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the application's most recently written document or separately stored "
-            "property."
+            description="The revision of the last write to any of the application's configuration keys."
         ),
     ]
 
@@ -109,12 +108,16 @@ class NextReply(Struct, kw_only=True):
 
     value: str
     percent: Annotated[
-        float, Meta(description="The percentage of instances that get the next version.")
+        float,
+        Meta(
+            description="The percentage of running programs that get the document's next version."
+        ),
     ]
     labels: Annotated[
         dict[str, str],
         Meta(
-            description="Instances that have all these labels get the next version, regardless of `percent`."
+            description="Running programs that have all these labels get the document's next version, regardless of "
+            "`percent`."
         ),
     ]
     revision: int
@@ -164,7 +167,9 @@ class Documents(Struct, kw_only=True):
 
 
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
-    """Returns an application's documents and separately stored properties, as far as the caller may read them.
+    """Returns an application's configuration documents, leaving out those that the caller may not read.
+
+    Properties that are stored in keys of their own are included.
 
     To change a document, write its key.
     """
@@ -232,7 +237,11 @@ class MergedQuery(Struct, kw_only=True):
     ] = DEFAULT_PROFILE
     label: str = DEFAULT_LABEL
     platform: Annotated[
-        str, Meta(description="The cloud platform of the program, such as `kubernetes`.")
+        str,
+        Meta(
+            description="The cloud platform on which the program runs, such as `kubernetes`. It selects the "
+            "parts of documents that apply only on that platform."
+        ),
     ] = NO_PLATFORM
     next: Annotated[
         bool,
@@ -256,8 +265,8 @@ class Merged(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the most recently written configuration key. Both the application's own "
-            "keys and the keys that all applications share count."
+            description="The revision of the most recently written configuration key. That key may belong to the "
+            "application, or be shared by all applications."
         ),
     ]
     sources: Annotated[

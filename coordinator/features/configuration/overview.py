@@ -39,8 +39,8 @@ class ApplicationRow(Struct, kw_only=True):
     unchecked: Annotated[
         int,
         Meta(
-            description="The number of documents that this request had no time to parse. A later request will parse "
-            "them."
+            description="The number of documents that were not checked for syntax errors, because this request ran "
+            "out of time. A later request will parse them."
         ),
     ]
     rollouts: Annotated[
@@ -49,18 +49,24 @@ class ApplicationRow(Struct, kw_only=True):
     programs: Annotated[
         int | None,
         Meta(
-            description="The number of running programs whose loaded configuration version is tracked. It is null if "
-            "the caller may not read the keys in which programs report their versions."
+            description="The number of running programs for which the cluster knows which version of the "
+            "configuration they have loaded. It is null if the caller may not read the keys in which programs report "
+            "their versions."
         ),
     ]
     faults: Annotated[
         int | None,
         Meta(
-            description="The number of programs that can't use the newest documents. It is null if the caller may "
-            "not read the keys in which programs report such faults."
+            description="The number of programs that can't use the application's newest configuration documents. It "
+            "is null if the caller may not read the keys in which programs report such faults."
         ),
     ]
-    time: Annotated[str, Meta(description="The time of the last change.")] | UnsetType = UNSET
+    time: (
+        Annotated[
+            str, Meta(description="The time of the last change to the application's configuration.")
+        ]
+        | UnsetType
+    ) = UNSET
     author: str | UnsetType = UNSET
 
 

@@ -47,7 +47,10 @@ class RunningProgram(Struct, kw_only=True):
     revision: Annotated[
         int, Meta(description="The revision of the newest document that the program has loaded.")
     ]
-    current: Annotated[bool, Meta(description="Whether the program has loaded all changes so far.")]
+    current: Annotated[
+        bool,
+        Meta(description="Whether the program has loaded the latest version of its configuration."),
+    ]
     next: Annotated[
         tuple[str, ...],
         Meta(
@@ -60,13 +63,19 @@ class RunningProgram(Struct, kw_only=True):
             str,
             Meta(
                 description="When the program last reported which configuration it has loaded. For a Spring program, "
-                "this is when the result of its last refresh was recorded."
+                "this is when the cluster recorded the result of last asking the program to reload its "
+                "configuration."
             ),
         ]
         | UnsetType
     ) = UNSET
     error: (
-        Annotated[str, Meta(description="Why the last refresh of a Spring program failed.")]
+        Annotated[
+            str,
+            Meta(
+                description="Why the last attempt to make a Spring program reload its configuration failed."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
@@ -74,7 +83,8 @@ class RunningProgram(Struct, kw_only=True):
 class RunningPrograms(Struct, kw_only=True):
     """The running programs, sorted by instance name.
 
-    A program is listed if it uses `client.config`, or if it is a Spring program that has registered to be refreshed.
+    A program is listed if it loads its configuration with the Python client's `client.config`. A Spring program is
+    listed if it has registered to be told when to reload its configuration.
     """
 
     programs: list[RunningProgram]

@@ -21,12 +21,15 @@ class DeadService(Struct, kw_only=True):
 
     name: str
     time: Annotated[str, Meta(description="When the service's last instance was removed.")]
-    cause: Annotated[Fault, Meta(description="The cause of the last failure of an instance.")]
+    cause: Annotated[
+        Fault,
+        Meta(description="The cause of the most recent failure among the service's instances."),
+    ]
     failed: Annotated[int, Meta(description="The number of instances that failed.")]
     may_dismiss: Annotated[
         bool,
         Meta(
-            description="Whether the caller may dismiss the service from the list of dead services."
+            description="Whether the caller may remove the service from the list of dead services."
         ),
     ]
     etag: ETag
@@ -58,12 +61,13 @@ class WhichDeadService(Struct, kw_only=True):
 
 
 class Dismissal(Struct, kw_only=True):
-    """The result of dismissing a dead service."""
+    """The result of removing a service from the list of dead services."""
 
     dismissed: Annotated[
         bool,
         Meta(
-            description="Whether the service was dismissed. It is false if the service was not reported as dead."
+            description="Whether the service was removed from the list of dead services. It is false if the service "
+            "was not on that list."
         ),
     ]
 
@@ -105,7 +109,9 @@ class DeadServiceApi:
         return found
 
     async def dismiss_service(self, call: HttpCall, query: WhichDeadService) -> Dismissal:
-        """Stops reporting a service as dead, until it dies again.
+        """Removes a service from the list of dead services, which are those that lost all instances through failures.
+
+        The service is listed again the next time that this happens.
 
         The caller needs the rights to discover and to register the service.
         """

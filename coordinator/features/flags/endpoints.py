@@ -154,8 +154,8 @@ class FlagsQuery(Struct, kw_only=True):
             Meta(
                 ge=0,
                 description="Return only flags that can probably be deleted. Such a flag has not changed for this "
-                "many days. In addition, it was not evaluated in that time, or it has the same value for all users, "
-                "or it has no valid definition.",
+                "many days. It also meets at least one of these conditions: it was not evaluated in that time, it "
+                "has the same value for all users, or it has no valid definition.",
             ),
         ]
         | None
@@ -188,9 +188,10 @@ class FlagSummary(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="Summarises what users get. With `on` or `off`, all users get that variant; with "
-                "`fixed`, they all get some other variant. With `mixed`, the variant depends on the user. With "
-                "`disabled`, each program uses its own default."
+                description="Summarises what users get. `on` means that the flag is on for all users, and `off` that "
+                "it is off for all users. `fixed` means that all users get the same result, which is neither on nor "
+                "off. `mixed` means that the variant depends on the user. `disabled` means that each program uses "
+                "the default in its own code."
             ),
         ]
         | UnsetType
@@ -220,7 +221,8 @@ class FlagSummary(Struct, kw_only=True):
         UNSET
     )
     fault: (
-        Annotated[str, Meta(description="Why the current definition can't be used.")] | UnsetType
+        Annotated[str, Meta(description="Why the flag's current definition is invalid.")]
+        | UnsetType
     ) = UNSET
 
 
@@ -319,7 +321,13 @@ class WrittenFlag(Written, kw_only=True):
     """The result of a write of a flag."""
 
     stopped: (
-        Annotated[str, Meta(description="Why the schedule of the rollout is stopped.")] | UnsetType
+        Annotated[
+            str,
+            Meta(
+                description="Why the scheduled increases of the flag's rollout percentage were stopped."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     switched_off: SwitchedOff | UnsetType = UNSET
     gets: Gets | UnsetType = UNSET
@@ -533,8 +541,8 @@ class FlagApi:
         """Changes fields of a flag's definition. The body is a JSON Merge Patch (RFC 7396), so null removes a field.
 
         `{"state": "DISABLED"}` makes every program use the default in its own code. Lowering `rollout.percent`, or
-        setting it to 0, removes the scheduled steps. A flag that is switched off stays off; `targeting` then changes
-        the rule that will apply once the flag is switched on.
+        setting it to 0, removes the scheduled steps. A flag that is switched off stays off. A change of its `targeting`
+        takes effect once the flag is switched on.
         """
         try:
             definitions.check_size(body)
@@ -737,7 +745,8 @@ class FlagApi:
     async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
         """Exports all valid feature flags in flagd's file format.
 
-        Rollouts are converted to targeting rules, without their scheduled steps and gates.
+        Rollouts are converted to targeting rules, without their scheduled increases and their gates (the limits that
+        trigger a rollback).
         """
         await call.read()
         # Require the right to read all flags, because a partial export would look complete.

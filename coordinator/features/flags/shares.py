@@ -34,7 +34,7 @@ class Share(Struct, kw_only=True):
 
 
 class Group(Struct, kw_only=True):
-    """The users who meet a condition of a flag's targeting rule, and no earlier condition."""
+    """The users for whom the same condition of a flag's targeting rule is the first one that matches."""
 
     when: Annotated[
         Any,
@@ -48,8 +48,8 @@ class Group(Struct, kw_only=True):
             list[Share],
             Meta(
                 description="The percentage of the group's users that gets each variant. The calculation assumes "
-                "that every user has an id, and has any attribute that the rule hashes to split users. The field is "
-                "missing if the percentages depend on the values of users' attributes."
+                "that every user has an id, as well as all attributes by which the targeting rule assigns users to "
+                "variants. The field is missing if the percentages depend on the values of users' attributes."
             ),
         ]
         | UnsetType

@@ -112,7 +112,8 @@ class UserUsage(Struct, kw_only=True):
     streams: Annotated[
         int,
         Meta(
-            description="The number of the user's streams, calls in progress and long polls on the node that replies."
+            description="The total number of streams, long polls and other calls that the user has open on the node "
+            "that replies."
         ),
     ]
     connections: Annotated[
@@ -189,7 +190,10 @@ async def _conditions(call: HttpCall, query: QuotaName) -> tuple[Compare, ...]:
 
 
 async def show_usage(call: HttpCall) -> Usage:
-    """Returns how much of the shared resources the caller uses. A caller with the role root gets all users' usage."""
+    """Returns the caller's use of the cluster's resources, such as storage, connections and watches.
+
+    A caller with the role root gets the usage of all users.
+    """
     found = call.node.quotas.usage()
     return Usage(users=[UserUsage(**each._asdict()) async for each in found])
 

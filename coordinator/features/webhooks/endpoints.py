@@ -73,7 +73,10 @@ class WebhookDelivery(Struct, kw_only=True):
 
     time: str
     revision: Annotated[
-        int, Meta(description="The request covers the changes up to this revision.")
+        int,
+        Meta(
+            description="The revision up to which this request to the webhook's URL reported changes."
+        ),
     ]
     accepted: bool
     attempts: int
@@ -84,7 +87,9 @@ class WebhookDelivery(Struct, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
-    error: Annotated[str, Meta(description="Why the request was not accepted.")] | UnsetType = UNSET
+    error: (
+        Annotated[str, Meta(description="Why the request to the webhook's URL failed.")] | UnsetType
+    ) = UNSET
 
 
 class WebhookReply(Struct, kw_only=True):
@@ -110,8 +115,8 @@ class WebhookReply(Struct, kw_only=True):
     state: Annotated[
         Literal["active", "failing", "paused"],
         Meta(
-            description="The state of the webhook. `failing` means that the last request failed and is being "
-            "retried."
+            description="The state of the webhook. `failing` means that the last request to the webhook's URL failed "
+            "and is being retried."
         ),
     ]
     gone: (
@@ -137,8 +142,16 @@ class WebhookReply(Struct, kw_only=True):
             "nothing to deliver."
         ),
     ]
-    error: Annotated[str, Meta(description="Why the last request failed.")] | UnsetType = UNSET
-    since: Annotated[str, Meta(description="When requests began to fail.")] | UnsetType = UNSET
+    error: (
+        Annotated[str, Meta(description="Why the last request to the webhook's URL failed.")]
+        | UnsetType
+    ) = UNSET
+    since: (
+        Annotated[
+            str, Meta(description="The time at which requests to the webhook's URL began to fail.")
+        ]
+        | UnsetType
+    ) = UNSET
     retry: (
         Annotated[
             str,
@@ -150,7 +163,7 @@ class WebhookReply(Struct, kw_only=True):
     ) = UNSET
     deliveries: Annotated[
         list[WebhookDelivery],
-        Meta(description=f"The last {DELIVERIES_MAX} requests, newest first."),
+        Meta(description=f"The last {DELIVERIES_MAX} requests to the webhook's URL, newest first."),
     ]
     etag: ETag
 
@@ -237,12 +250,15 @@ class WebhookApi:
         return _reply(await self._manager.change(_client(call), query.id, paused, url))
 
     async def delete_webhook(self, call: HttpCall, query: WebhookPath) -> Deleted:
-        """Deletes a webhook. A request that is under way may still arrive."""
+        """Deletes a webhook. A delivery that has already begun may still reach the webhook's URL."""
         check = Conditions.of(call.request).require
         return Deleted(revision=await self._manager.delete(_client(call), query.id, check))
 
     async def test_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookDelivery:
-        """Sends one request of the type `test` to the target, even if the webhook is paused, and returns the result."""
+        """Sends one request of the type `test` to a webhook's URL, and returns the result.
+
+        The request is sent even if the webhook is paused.
+        """
         return _delivery(await self._manager.test(_client(call), query.id))
 
 

@@ -137,7 +137,11 @@ class ChannelList(Struct, kw_only=True):
     channels: list[ChannelEntry]
     patterns: list[PatternEntry]
     members: Annotated[
-        list[MemberEntry], Meta(description="The statistics of each node that replied in time.")
+        list[MemberEntry],
+        Meta(
+            description="The pub/sub statistics of each node. Nodes that did not report their statistics in time "
+            "are left out."
+        ),
     ]
     more: Annotated[
         bool, Meta(description="Whether there are more channels or patterns than this reply lists.")

@@ -95,7 +95,7 @@ class Cluster(Struct, kw_only=True):
         Outage | None,
         Meta(
             description="Says for how long the replying node has been unable to confirm that its data is up to date. "
-            "The field is null if the node is not stale."
+            "The field is null until that has lasted longer than a leader election takes."
         ),
     ]
     members: list[Member]

@@ -39,8 +39,9 @@ class Filter(Struct, kw_only=True):
         Annotated[
             bool,
             Meta(
-                description="Whether to send a service's proxies, if it has any, instead of its instances. By "
-                "default, callers get the proxies. Only a request from a proxy's own IP address gets the instances."
+                description="Whether to send the addresses of a service's proxies (such as load balancers), if it "
+                "has any, instead of its instances. By default, the proxies are sent unless the request comes from "
+                "the IP address of one of them."
             ),
         ]
         | None
@@ -71,11 +72,11 @@ async def follow_service(call: HttpCall, query: ServiceQuery) -> web.StreamRespo
 
     An `endpoints` event is sent at once, and again after each change. It has `service`, `revision` and the whole list
     `endpoints`. An endpoint has `id`, `address`, `port`, `weight`, `zone`, `version`, `tags`, `metadata`, `ports`,
-    `state` and `guarded`. A slow caller gets only the newest list. The node sends an event or a ping at least every 2
-    seconds.
+    `state` and `guarded`. A caller that reads slowly skips intermediate lists, and gets the newest. The node sends an
+    event or a ping at least every 2 seconds.
 
-    With the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends the last endpoints
-    that it knows, marked with `"stale": true`. It then ends the stream.
+    If the request has the header `X-Coordinator-Stale: cut-off`, a node that is cut off from the cluster sends the last
+    endpoints that it knows, marked with `"stale": true`. It then ends the stream.
     """
     return await _follow(call, query, check_service_field(query.service), "")
 

@@ -54,8 +54,8 @@ class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
         str,
         Meta(
             max_length=1024,
-            description="The argument of the purpose, such as the name of a service, if the purpose takes an "
-            "argument.",
+            description="The argument of the permission preset that `purpose` names, such as the name of a service. "
+            "Some presets take no argument.",
         ),
     ] = ""
     access: AccessName | UnsetType = UNSET
@@ -83,8 +83,8 @@ class PurposeDescription(Struct, kw_only=True):
     takes: Annotated[
         str,
         Meta(
-            description="The kind of argument that the purpose takes, such as `SERVICE`. It is empty if the purpose "
-            "takes no argument."
+            description="The kind of argument that the purpose (a permission preset) takes, such as `SERVICE`. It is "
+            "empty if the purpose takes no argument."
         ),
     ]
     description: str

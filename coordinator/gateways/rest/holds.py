@@ -42,22 +42,22 @@ class HeldRegistration(Registration, kw_only=True, forbid_unknown_fields=True):
     disconnect_grace_s: Annotated[
         float | None,
         Meta(
-            description="How many seconds the instance stays registered after its request is closed, from 0 to "
-            "`ttl_s`. Default: 1."
+            description="How many seconds the instance stays registered after the HTTP request that keeps it "
+            "registered is closed, from 0 to `ttl_s`. Default: 1."
         ),
     ] = None
     state: Annotated[
         str | None,
         Meta(
-            description="The initial state of the instance. It is ignored when a registered program reconnects, that "
-            "is, repeats the request with the same `run`."
+            description="The initial state of the instance. The field is ignored if the instance is still registered "
+            "with the same value of `run`, which means that the program is only reconnecting."
         ),
     ] = None
     run: Annotated[
         str | None,
         Meta(
             description="An id that lets the cluster tell a program's reconnect from its restart. Use any text that "
-            "is new with each start, such as a UUID."
+            "the program generates anew each time it starts, such as a UUID."
         ),
     ] = None
 
@@ -82,8 +82,8 @@ class HoldApi:
     ) -> web.StreamResponse:
         """Registers an instance for as long as the request is open, and streams its status as Server-Sent Events.
 
-        When the request fails, ends or is silent for 5 s, the client should send it again to another node.
-        docs/reference/services.md describes the events.
+        If the stream fails, ends or delivers nothing for 5 seconds, the client should repeat the request on another
+        node. docs/reference/services.md describes the events.
         """
         with field_errors():
             instance = instance_of(query, body)

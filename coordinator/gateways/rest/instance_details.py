@@ -76,7 +76,12 @@ class InstanceChange(Struct, kw_only=True):
     author: str | UnsetType = UNSET
     cause: Annotated[str, Meta(description="Why the instance was removed.")] | UnsetType = UNSET
     explanation: (
-        Annotated[str, Meta(description="Why the instance's session expired, if this node knows.")]
+        Annotated[
+            str,
+            Meta(
+                description="Why the instance's session expired, if the node that replies knows the reason."
+            ),
+        ]
         | UnsetType
     ) = UNSET
     fields: (
@@ -135,7 +140,7 @@ class InstanceReader:
     async def read_instance(self, call: HttpCall, query: Which) -> InstanceDetails:
         """Returns an instance with its health checks and its recent changes.
 
-        A removed instance is returned, too, until its history is compacted.
+        A removed instance can still be read until compaction discards its history.
         """
         node, catalog = call.node, call.caller.catalog
         service, id = check_service_field(query.service), instances.portable_id(query.instance)

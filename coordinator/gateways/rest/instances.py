@@ -213,8 +213,8 @@ class WhoseInstance(Which, kw_only=True):
         Annotated[
             Id,
             Meta(
-                description="Change the instance only if this session owns it. A program passes its own session, so "
-                "that it can't affect a newer process with the same instance id."
+                description="Change or remove the instance only if this session owns it. A program passes its own "
+                "session, so that it can't affect a newer process with the same instance id."
             ),
         ]
         | None

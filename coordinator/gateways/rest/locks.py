@@ -103,7 +103,8 @@ class Lock(Struct, kw_only=True):
     waiting: Annotated[
         int | None,
         Meta(
-            description="The number of waiting contenders. It is null for a Consul lock, whose waiters are unknown."
+            description="The number of programs that wait for the lock. It is null for a Consul lock, whose waiters "
+            "are unknown."
         ),
     ]
     contenders: Annotated[
@@ -138,8 +139,8 @@ class LockReader:
         """Returns locks, semaphores and elections with their holders and waiters, a page at a time.
 
         `search` finds locks by their path. `text` also finds them by their kind, or by the `value`, `session` or
-        `author` of a listed holder. The locks of etcd's, ZooKeeper's and Consul's clients are recognised by the form of
-        their keys.
+        `author` of a holder that the reply lists in `contenders`. The locks of etcd's, ZooKeeper's and Consul's clients
+        are recognised by the form of their keys.
         """
         node, after = call.node, position_of(query.next)
         node.require_user()

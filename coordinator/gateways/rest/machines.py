@@ -80,7 +80,11 @@ class Machine(Struct, kw_only=True):
         ),
     ]
     may_drain_all: Annotated[
-        bool, Meta(description="Whether the user may drain every instance that is in service.")
+        bool,
+        Meta(
+            description="Whether the caller may drain each of the machine's instances that is not yet draining "
+            "or in maintenance."
+        ),
     ]
     last_healthy_of: Annotated[
         list[str],
@@ -99,9 +103,9 @@ class Undrain(Struct, kw_only=True, forbid_unknown_fields=True):
     visible_only: Annotated[
         bool,
         Meta(
-            description="A caller who may not see all services normally gets status 409, because hidden instances on "
-            "the machine may remain unchanged. With this option, the request succeeds once all instances that the "
-            "caller can see are changed."
+            description="Report success once all instances that the caller may see have been changed. Without this "
+            "option, a caller who may not see all services gets status 409, because the machine may have other "
+            "instances that remain unchanged."
         ),
     ] = False
 
@@ -138,7 +142,8 @@ class Drained(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="Describes what the request could not do. Only a reply with status 409 has this field."
+                description="Says why the drain or undrain is incomplete. Only a reply with status 409 has this "
+                "field."
             ),
         ]
         | UnsetType

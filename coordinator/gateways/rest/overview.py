@@ -85,13 +85,16 @@ class TableQuery(Struct, kw_only=True):
     text: Search = ""
     health: Health | None = None
     tag: Annotated[
-        str, Meta(description="Return only rows with an instance that has this tag.")
+        str,
+        Meta(
+            description="Return only the services or machines with an instance that has this tag."
+        ),
     ] = ""
     interface: Annotated[
         str,
         Meta(
-            description="Return only rows with an instance that was registered through this API, such as "
-            "`consul`."
+            description="Return only the services or machines with an instance that was registered through this API, "
+            "such as `consul`."
         ),
     ] = ""
     sort: Literal["health", "name", "instances", "versions"] = "health"
@@ -108,17 +111,24 @@ class Table(Struct, kw_only=True):
     rows: list[Row]
     matching: int
     healths: Annotated[
-        dict[str, int], Meta(description="The number of rows for each value of `health`.")
+        dict[str, int],
+        Meta(
+            description="Maps each value of the rows' field `health` to the number of rows that have this value."
+        ),
     ]
     interfaces: Annotated[
         dict[str, int],
         Meta(
-            description="For each API, the number of rows with an instance that was registered through that API."
+            description="For each API, the number of services or machines in the table that have an instance that "
+            "was registered through that API."
         ),
     ]
     tags: Annotated[
         dict[str, int],
-        Meta(description="The number of rows with each of the 200 most frequent tags."),
+        Meta(
+            description="Maps each of the 200 most frequent tags to the number of services or machines in the "
+            "table that have an instance with this tag."
+        ),
     ]
     partial: Partial
     display_names: DisplayNames | UnsetType = UNSET
@@ -172,10 +182,11 @@ class Tables:
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the services. By default, the services that need attention come first.
 
-        `search` matches a service's name, and the `versions` and `tags` in the reply, which lists only the most
-        frequent ones. `text` also finds them by the fields `health`, `states` and `interfaces`.
+        `search` matches a service's name, and its most frequent versions and tags, which the reply lists in `versions`
+        and `tags`. `text` also finds services by the fields `health`, `states` and `interfaces`.
 
-        A service that has lost all its instances has the health `dead` if they failed, and otherwise `empty`.
+        A service that has lost all its instances has the health `dead` if those instances failed. Otherwise its health
+        is `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)

@@ -29,8 +29,8 @@ class TargetsQuery(Struct, kw_only=True):
         bool,
         Meta(
             description="Return only healthy instances. If a service has none, return its guarded instances instead. "
-            "These have lost their sessions, but the cluster keeps them listed for a while because they may still "
-            "work."
+            "A guarded instance is one whose session has ended, but which the cluster keeps listed for a while "
+            "because it may still work."
         ),
     ] = False
     tag: Annotated[str, Meta(description="Return only instances with this tag.")] = ""

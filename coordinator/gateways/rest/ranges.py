@@ -75,7 +75,7 @@ class Child(Struct, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
-    key: Annotated[bool, Meta(description="Whether the child is a key itself.")]
+    key: Annotated[bool, Meta(description="Whether a key exists at exactly the child's path.")]
     children: Annotated[bool, Meta(description="Whether there are keys below the child.")]
 
 

@@ -63,7 +63,7 @@ class Summary(Struct, kw_only=True):
     name: str
     instances: int
     healthy: Annotated[
-        int, Meta(description="The number of instances that are passing or warning.")
+        int, Meta(description="The number of instances in the state `passing` or `warning`.")
     ]
     warning: Annotated[
         int,
@@ -216,7 +216,12 @@ class Removal(Struct, kw_only=True):
     ]
     author: Annotated[str | None, Meta(description="The user who removed the instance.")]
     explanation: (
-        Annotated[str, Meta(description="Why the instance's session expired, if this node knows.")]
+        Annotated[
+            str,
+            Meta(
+                description="Why the instance's session expired, if the node that replies knows the reason."
+            ),
+        ]
         | UnsetType
     ) = UNSET
 
@@ -236,9 +241,9 @@ class ServiceQuery(Struct, kw_only=True):
         Annotated[
             bool,
             Meta(
-                description="Whether to return the service's proxies, if it has any, instead of its instances. By "
-                "default, a request with `healthy` gets the proxies, unless it comes from a proxy's own IP address. "
-                "Other requests get the instances."
+                description="Whether to return the service's proxies (such as load balancers), if it has any, "
+                "instead of its instances. By default, a request with `healthy` gets the proxies, unless it comes "
+                "from a proxy's own IP address. Other requests get the instances."
             ),
         ]
         | None
@@ -310,8 +315,9 @@ class Service(Struct, kw_only=True):
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
     """Returns the instances of a service.
 
-    `search` finds instances by id, by address, or by an exact `address:port`. `text` also finds them by the fields
-    `port`, `state`, `note`, `state_author`, `tags`, `metadata`, `zone`, `version` and `weight`.
+    The parameter `search` finds instances by id, by address, or by an exact `address:port`. The parameter `text` also
+    finds them by the fields `port`, `state`, `note`, `state_author`, `tags`, `metadata`, `zone`, `version` and
+    `weight`.
 
     The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
     If-None-Match, the request waits until the service changes.

@@ -78,7 +78,7 @@ class Session(Struct, kw_only=True):
             str,
             Meta(
                 description="The first of the session's keys in sort order, as text for display. The field is "
-                "missing if the session has no readable key, or more than 1000 keys."
+                "missing if the caller may read none of them, or if the session has more than 1000 keys."
             ),
         ]
         | UnsetType
@@ -167,9 +167,9 @@ class SessionReader:
     async def list_sessions(self, call: HttpCall, query: SessionsQuery) -> Sessions:
         """Returns the open sessions, a page at a time.
 
-        `search` finds sessions by the fields `id`, `user`, `protocol`, `metadata` and `first_key`. `text` does the
-        same, and also matches a session's exact number of keys. `text=etcd` and `text=native` also match the sessions
-        whose `protocol` is null.
+        `search` finds sessions by the fields `id`, `user`, `protocol`, `metadata` and `first_key`. `text` searches the
+        same fields. If `text` is a number, it also finds the sessions that own exactly that many keys. `text=etcd` and
+        `text=native` also match the sessions whose `protocol` is null.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)

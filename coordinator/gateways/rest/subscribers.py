@@ -39,8 +39,8 @@ class SubscribersQuery(Struct, kw_only=True):
 class SubscriberList(ServiceSubscribers, kw_only=True):
     """The subscribers of a service.
 
-    Clients that ask for this service by name come before clients that follow all services. Within each group, clients
-    are sorted by their own service, that is, the service of which the client is an instance.
+    Clients that ask for this service by name are listed before clients that watch all services. Within each of these
+    two groups, clients are sorted by the name of the service that they themselves provide.
     """
 
     display_names: DisplayNames | UnsetType = UNSET
@@ -55,10 +55,10 @@ class DependencyList(Dependencies, kw_only=True):
 async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> SubscriberList:
     """Lists the subscribers of a service, collected from all nodes.
 
-    A subscriber is a client that has a watch or a blocking query open for the service's instances. A client also counts
-    for a while after it has looked them up over HTTP, Consul's or Eureka's API, or DNS. The field `coverage` describes
-    the gaps in the result: the nodes that are missing, and the ways of using a service that nodes can't observe. An
-    empty list does not prove that nobody needs the service.
+    A subscriber is a client that has a watch or a blocking query open for the service's instances. A client is also
+    listed for a while after it has looked up the instances through this HTTP API, Consul's API, Eureka's API or DNS.
+    The field `coverage` describes the gaps in the result: the nodes whose subscribers are missing, and the kinds of
+    clients that nodes can't detect. An empty list does not prove that nobody needs the service.
 
     The caller needs the rights to discover and to register the service. Only the role root sees the names and addresses
     of other users.
@@ -74,8 +74,8 @@ async def list_dependencies(call: HttpCall) -> DependencyList:
     """Returns the dependency graph of services. A service depends on each service that its instances subscribe to.
 
     The caller needs write access to at least one key below `/services/`, where instances are registered. Only the role
-    root sees the whole graph. Other users see what their own programs depend on, and what depends on the services that
-    they may both discover and register.
+    root sees the whole graph. Any other user sees the dependencies of that user's own programs. Such a user also sees
+    what depends on a service, if the user has the rights to discover and to register that service.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
     names = (name for each in found.dependencies for name in (each.caller, each.service))

@@ -173,9 +173,19 @@ class ExportSummary(Struct, kw_only=True):
     """A summary of the keys that an export, a copy or a rename would include."""
 
     revision: int
-    keys: Annotated[int, Meta(description="The number of all selected keys.")]
+    keys: Annotated[
+        int,
+        Meta(
+            description="The number of keys that the request's `key` or `prefix` selects, including keys that an "
+            "export would leave out."
+        ),
+    ]
     left_out: Annotated[
-        int, Meta(description="The number of selected keys that an export or a copy leaves out.")
+        int,
+        Meta(
+            description="The number of selected keys that an export or a copy leaves out, such as keys that "
+            "belong to a session."
+        ),
     ]
     movable: Annotated[bool, Meta(description="Whether all selected keys can be renamed.")]
     written: Annotated[
@@ -205,7 +215,8 @@ class ImportQuery(Struct, kw_only=True):
         bool,
         Meta(
             description="Also delete the keys under `prefix` that are not in the file. With this option, an export "
-            "file must include its last line, whose count of keys proves that the file is complete."
+            "file is refused unless it still ends with the line that states its number of keys, which proves that "
+            "the file is complete."
         ),
     ] = False
     revision: (
@@ -296,11 +307,12 @@ class SubtreeApi:
         """Copies or renames a key, or all keys below a path, in one revision.
 
         The keys keep ZooKeeper's ACLs and sequence counters, and Consul's flags. Keys that belong to sessions can be
-        renamed, but are not copied. Registered service instances and locks that are in use are neither renamed nor
-        copied.
+        renamed, but are not copied. Locks that are in use, and the keys of registered service instances, are neither
+        renamed nor copied.
 
         Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root copies
-        such keys of other users, the copies keep their owners. That takes one additional revision for each owner.
+        such keys of other users, the copies keep their owners. Each owner's keys are then written in a separate,
+        additional revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -453,7 +465,8 @@ class SubtreeApi:
         of line endings are accepted.
 
         Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root imports
-        such keys of other users, the keys keep their owners. That takes one additional revision for each owner.
+        such keys of other users, the keys keep their owners. Each owner's keys are then written in a separate,
+        additional revision.
         """
         node = call.node
         items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)

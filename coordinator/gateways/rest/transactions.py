@@ -144,7 +144,7 @@ class Transaction(Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class Result(Struct, kw_only=True):
-    """The result of an operation. It is empty for `put`."""
+    """The result of one operation of a transaction. It is empty for `put`."""
 
     deleted: Annotated[int, Meta(description="The number of deleted keys.")] | UnsetType = UNSET
     entries: list[Entry] | UnsetType = UNSET
@@ -162,7 +162,9 @@ class Result(Struct, kw_only=True):
 class Outcome(Struct, kw_only=True):
     """The result of a transaction."""
 
-    succeeded: Annotated[bool, Meta(description="Whether all conditions held.")]
+    succeeded: Annotated[
+        bool, Meta(description="Whether all conditions of the transaction were true.")
+    ]
     revision: int
     results: Annotated[
         list[Result], Meta(description="The results of the operations that ran, in order.")

@@ -49,9 +49,7 @@ class AccountsQuery(Struct, kw_only=True):
     text: Search = ""
     name: Annotated[
         str,
-        Meta(
-            description="Return only the user or role with exactly this name, and include its `etag`."
-        ),
+        Meta(description="Return only the entry with exactly this name, and include its `etag`."),
     ] = ""
     limit: Limit = 100
     next: Next | None = None
@@ -163,7 +161,8 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
     """Lists the caller's roles, a page at a time. A caller with the role root gets all roles.
 
-    `search` finds roles by name. If the request sets `grants`, `text` also finds them by their grants.
+    `search` finds roles by name. `text` finds them by name too. If the parameter `grants` is set, `text` also searches
+    the rights that each role grants.
     """
     await call.read()
 

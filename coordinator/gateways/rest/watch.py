@@ -60,7 +60,7 @@ class Changes(RevisionChanges, kw_only=True):
 
 
 class Poll(Struct, kw_only=True):
-    """The reply to a long poll, with the changes that it found."""
+    """The changes of the watched keys, as returned for a request with `wait` (a long poll)."""
 
     revision: Annotated[
         int,
