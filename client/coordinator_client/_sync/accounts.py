@@ -35,7 +35,8 @@ class Accounts(io.LoopBound):
     def issue_token(self, user: str, password: str) -> model.Token:
         """Returns a login token for use outside this library, such as in the HTTP header `Authorization: Bearer …`.
 
-        Raises LoginFailed, or RequestRefused with the reason AUTHENTICATION_OFF.
+        Raises LoginFailed for a wrong user name or password. If authentication is off, raises RequestRefused with the
+        reason AUTHENTICATION_OFF.
         """
         request = auth_pb2.LoginRequest(
             user=validation.text(user, "user"), password=_password(password)
@@ -62,9 +63,9 @@ class Accounts(io.LoopBound):
     def add_user(self, name: str, password: str | None = None) -> None:
         """Adds a user. A user without a password needs an API token or a client certificate.
 
-        The certificate's common name must be the user's name.
+        If the user authenticates with a client certificate, the certificate's common name must be the user's name.
 
-        Raises AlreadyExists.
+        Raises AlreadyExists if a user with this name exists.
         """
         request = auth_pb2.AddUserRequest(
             name=validation.text(name, "name"),
@@ -209,7 +210,7 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> None:
-        """Revokes a role's permission for exactly these keys. Raises NotFound."""
+        """Revokes the permission that a role was granted for exactly this key, prefix or range. Raises NotFound."""
         request = auth_pb2.RevokePermissionRequest(
             role=validation.text(role, "role"),
             selector=selector(key, prefix=prefix, range_end=range_end),
@@ -225,7 +226,7 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> model.AccessExplanation:
-        """Returns whether a user may access all these keys, and why."""
+        """Returns whether a user may access a key, or all keys of a prefix or range, and why."""
         request = auth_pb2.ExplainRequest(
             user=validation.text(user, "user"),
             permission=calls.permission_message(

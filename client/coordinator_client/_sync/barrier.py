@@ -24,7 +24,7 @@ from coordinator_common import validation
 class Barrier(io.LoopBound):
     """A barrier that some programs close and open, and others wait at; made by `Client.barrier`.
 
-    It is closed while the key /barriers/<name> exists.
+    The barrier is closed, so that programs have to wait, while the key /barriers/<name> exists.
     """
 
     def __init__(self, keys: KeySpace, name: str) -> None:
@@ -113,7 +113,7 @@ class DoubleBarrier(io.LoopBound):
 
     @property
     def count(self) -> int:
-        """The number of participants of a round."""
+        """The number of participants that must enter the barrier before any of them may continue."""
         return self._count
 
     @property
@@ -140,9 +140,9 @@ class DoubleBarrier(io.LoopBound):
     def enter(self, timeout_s: float | None = None) -> None:
         """Waits until `count` participants have entered, at most `timeout_s` seconds, by default without limit.
 
-        A participant whose session ends while it waits no longer counts. A participant that arrives during a round
-        waits until that round is over. Raises DeadlineExceeded after `timeout_s`; this participant then no longer
-        counts. Raises SessionLost if this participant's session ended.
+        A participant whose session ends while it waits no longer counts towards `count`. If `count` participants have
+        already entered, a further participant waits until all of them have left. Raises DeadlineExceeded after
+        `timeout_s`; this participant then no longer counts. Raises SessionLost if this participant's session ended.
         """
         deadline = Deadline(timeout_s)
         if self._session is not None:
@@ -157,7 +157,7 @@ class DoubleBarrier(io.LoopBound):
                 )
 
     def leave(self, timeout_s: float | None = None) -> None:
-        """Leaves, and waits until all participants of the round have left, at most `timeout_s` seconds.
+        """Leaves the barrier, and waits until all other participants have left it, at most `timeout_s` seconds.
 
         By default it waits without limit. A participant whose session has ended counts as having left. Raises
         DeadlineExceeded after `timeout_s`. Even then this participant has left, and it may call `leave` again to

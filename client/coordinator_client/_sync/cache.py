@@ -74,7 +74,7 @@ class Cache(LiveView[CacheChange]):
 
     @property
     def stale(self) -> bool:
-        """Whether the cache gets no updates now. True before `open`, after `close`, and while it looks for a node."""
+        """Whether the cache gets no updates now. True before `open`, after `close`, and while it reconnects."""
         return self._worker is None or self._ended or not self._following
 
     # --- reads ----------------------------------------------------------------------------------
@@ -93,7 +93,10 @@ class Cache(LiveView[CacheChange]):
         range_end: str | bytes | None = None,
         limit: int = 0,
     ) -> tuple[KeyValue, ...]:
-        """Returns all keys, those that start with `key` (`prefix`), or those in [key, range_end), in ascending order.
+        """Returns cached keys in ascending order; by default all of them.
+
+        With `prefix`, the call returns the keys that start with `key`. With `range_end`, it returns the keys in [key,
+        range_end).
 
         All keys are as of one revision. `limit` is the largest number of keys to return; 0 means no limit. Raises
         InvalidArgument for a range that is not completely in the cache.
@@ -155,8 +158,8 @@ class Cache(LiveView[CacheChange]):
         """Waits until the cache contains all changes up to `revision`, and then returns True.
 
         By default the wait has no time limit. Pass the revision that a write returned to make sure that the cache
-        contains that write. Raises DeadlineExceeded after `timeout_s` seconds, ClusterMismatch if another cluster
-        replaces the cluster that was written to, and Closed after `close`.
+        contains that write. Raises DeadlineExceeded after `timeout_s` seconds, ClusterMismatch if the cluster was
+        recreated or restored from a backup after the write, and Closed after `close`.
         """
         return self._progress.wait(revision, timeout_s, self.check_open)
 

@@ -182,8 +182,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         `disconnect_grace_s` is how many seconds the session lives after its connection broke. `on_lost` is called once,
         in the background, if the session ends without `close`.
 
-        Don't use the same `id` in two clients. If the session ends, and the other client opens a session with that id
-        before the next keep-alive, this client does not notice the loss.
+        Don't use the same `id` in two clients. Otherwise one client's session may end, and the second client may open a
+        session with that id before the first client's next keep-alive. The first client then does not notice that its
+        own session has ended.
         """
         request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
@@ -245,18 +246,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
-        Without `id`, a random id is used. The instance is removed at the end of the block. It is also removed `ttl_s`
-        seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because the
-        program died. If `disconnect_grace_s` is None, only the TTL applies.
+        Without `id`, a random id is used. The instance is removed at the end of the `with` block. It is also removed
+        `ttl_s` seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because
+        the program died. If `disconnect_grace_s` is None, only the TTL applies.
 
         `drain_s` is how many seconds the instance is `draining` before it is deregistered. `protocols` gives the
         protocol of each entry of `ports` that is not TCP, by the name of the port. `checks` holds the health checks by
         name (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
-        `wait_s` lets a program start while no node can be reached, or while a lack of space or a quota keeps the
-        cluster from accepting the instance. After `wait_s` seconds, the block is entered anyway, and the instance is
-        registered in the background as soon as possible. If `wait_s` is None, entering the block raises Unavailable or
-        LimitExceeded instead.
+        `wait_s` lets a program start while no node can be reached, or while the cluster refuses the instance because
+        storage is full or a quota is used up. After `wait_s` seconds, the `with` block is entered anyway, and the
+        instance is registered in the background as soon as possible. If `wait_s` is None, entering the block raises
+        Unavailable or LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
             api.Instance(
@@ -319,18 +320,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         With `healthy`, the view shows only instances whose status is `passing` or `warning`. If there are none, the
-        view shows the spare instances (`Instance.spare`). These lost their sessions together with many others. That
-        suggests a network failure, so they may still work. `tag` and `zone` limit the view to instances with that tag
-        or in that zone. If `proxies` is False, the view shows the instances themselves, even if the service publishes
-        proxies in their place. `on_error` is called in the background with the error when the view can't be kept up to
-        date; see the view's `error`.
+        view falls back to instances whose sessions ended at the same time as many others (`Instance.spare`). So many
+        sessions ending at once suggests a network failure, so these instances may still work. `tag` and `zone` limit
+        the view to instances with that tag or in that zone. If `proxies` is False, the view shows the instances
+        themselves, even if the service publishes proxies in their place. `on_error` is called in the background with
+        the error when the view can't be kept up to date; see the view's `error`.
 
         `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
         A node that is cut off from the majority may have outdated instances. `allow_stale` lets the view open with that
-        node's data, if it finds no up-to-date node within another `keep_wait_s` seconds. The view is then `stale` until
-        it finds an up-to-date node.
+        node's data, once the view has waited `keep_wait_s` seconds without finding an up-to-date node. The view is then
+        `stale` until it finds an up-to-date node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -398,7 +399,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         registration.write_state(self._writes, service, id, api.InstanceState(status, note))
 
     def deregister(self, service: str, id: str) -> None:
-        """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
+        """Removes another program's instance. A `ServiceView` reports the removal with `Cause.DEREGISTERED`.
 
         The instance's program keeps its session. If that program uses this library, it logs a warning, and its
         `Registration.registered` becomes false. The program registers again when it is restarted. Raises NotFound if
@@ -410,7 +411,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         self._writes.call(calls.DEREGISTER, request)
 
     def set_service_proxies(self, service: str, proxies: Sequence[str | api.Instance]) -> None:
-        """Publishes proxies, which discovery then returns in place of the service's instances.
+        """Sets a service's proxies, such as load balancers, which discovery then returns in place of its instances.
 
         An empty sequence removes the proxies. Each proxy is either host:port, or an `Instance` of the service, which
         can also have an id, tags, a weight and so on.
@@ -419,7 +420,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         stored_proxies.write_proxies(self._connection, self._writes, service, published)
 
     def service_proxies(self, service: str) -> tuple[api.Instance, ...]:
-        """Returns the proxies that a service publishes."""
+        """Returns the proxies, such as load balancers, that callers are to use in place of a service's instances."""
         return service_settings.read_proxies(
             service, stored_proxies.read_settings(self._connection, service)
         )
@@ -427,8 +428,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def services(self, *, local: bool = False) -> tuple[str, ...]:
         """Returns the names of all services for which the cluster stores any key, in ascending order.
 
-        If the user may only discover some services, the result has the permitted services that have an instance or a
-        proxy.
+        A user who may not read the whole service registry gets only the services that this user may discover. A service
+        is then listed only if it has an instance or a proxy.
         """
         try:
             found = self.children(layout.ROOT, local=local)
@@ -457,14 +458,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Flags:
         """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
 
-        A user who may only read some flags gets only those flags.
+        The returned object contains only the flags whose keys the client's user has permission to read.
 
         `on_change` is called in the background with the names of the flags that have changed. `on_stale` is called with
         True when no node sends changes any more, and with False when a node sends them again. `on_error` is called with
         the error when the flags can't be kept up to date; see `Flags.error`.
 
-        `keep_in` is a file in which the flags are stored, so that the program can start without a node next time.
-        `keep_in` and `keep_wait_s` work as for `discover`.
+        `keep_in` is a file in which the flags are stored, so that the program can later start even if no node can be
+        reached. `keep_in` and `keep_wait_s` work as for `discover`.
         """
         with lazy.importing():
             from coordinator_client._sync.flags import STORED_AS
@@ -482,12 +483,13 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for a wrong definition.
 
-        A rollout gives a variant to a percentage of users, and scheduled steps can raise that percentage later. If the
-        new definition lowers the percentage but still contains the steps that were scheduled before, the cluster
-        removes those steps. A flag that was switched off with `switch_flag` stays off, whatever the new definition
-        says. In both cases, this call logs a warning. It also warns if the new definition turns the feature off for
-        users who had it. That happens, for example, if somebody has switched the flag on, and the definition's default
-        is off.
+        A rollout gives one of the flag's values to a percentage of users, and scheduled steps can raise that percentage
+        later. If the new definition lowers the percentage but still contains the steps that were scheduled before, the
+        cluster removes those steps, and this call logs a warning.
+
+        A flag that was switched off with `switch_flag` stays off, whatever the new definition says, and this call then
+        logs a warning. The call also warns if the new definition turns the feature off for users who had it. That
+        happens, for example, if somebody has switched the flag on, and the definition's default is off.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import put_flag
@@ -496,14 +498,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def switch_flag(self, name: str, on: bool, *, variant: str | None = None) -> model.PutResult:
         """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
 
-        A variant is one of a flag's named values. While the flag is off, everybody gets its off variant, whatever
-        defaults the programs have. Switching off also removes the scheduled steps of a rollout. When the flag is
-        switched on, its rule and rollout apply again. If it has neither, everybody gets the on variant.
+        A variant is one of a flag's named values. While the flag is off, all users get the variant that stands for
+        "off", whatever default a program passes to `Flags.get`. Switching off also cancels the scheduled increases of
+        the flag's percentage rollout. When the flag is switched on, its targeting rule and its rollout apply again. If
+        it has neither, all users get the variant that stands for "on".
 
         `variant` is the variant that everybody gets while the flag is off. The default is the variant named `off`, or
         else the variant whose value is False.
 
-        Pass the `revision` of the result to `Flags.wait_for_revision` to wait until a program sees the switch.
+        Pass the `revision` of the result to `Flags.wait_for_revision` to wait until a `Flags` object has the change.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import switch_flag
@@ -644,14 +647,15 @@ def connect(
     `http://`, which changes nothing. If an endpoint begins with `https://`, `tls` defaults to `Tls()` for all
     endpoints.
 
-    Without `endpoints`, the client finds the cluster as `coordctl` does. A context is a named set of endpoints,
-    certificates and user that `coordctl context` has saved. The client uses the first of these that is set: the context
-    that $COORDINATOR_CONTEXT names; the endpoints in $COORDINATOR_ENDPOINTS; the current context of `coordctl`;
-    127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
+    Without `endpoints`, the client finds the cluster as `coordctl` does. A context is a named set of connection
+    settings (endpoints, certificates and user), saved with `coordctl context`. The client uses the first of these that
+    is set: the context that $COORDINATOR_CONTEXT names; the endpoints in $COORDINATOR_ENDPOINTS; the current context of
+    `coordctl`; 127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
 
     The client only connects when it needs a connection. `timeout_s` is how long a call may take, including retries.
-    With `shuffle`, the client starts with a random endpoint, so that clients are spread over the nodes, and prefers
-    learners (non-voting members). Without it, the client starts with the first endpoint, and keeps to the given order.
+    With `shuffle`, the client starts with a random endpoint, so that clients are spread over the nodes. It then also
+    prefers learners (non-voting members), to take load off the voters. Without `shuffle`, the client starts with the
+    first endpoint, and keeps to the given order.
 
     `numbered_writes` gives each write a sequence number within a session, so that a write can be sent again when its
     answer is lost, and is still applied only once. With False, a write whose answer is lost raises OutcomeUnknown.

@@ -103,8 +103,8 @@ class Configuration(KeySpace):
         With `strict`, the client refuses settings with a placeholder that has no value, such as `${DB_PASSWORD}`.
         Without `strict`, the placeholder stays in the text, and is reported in the log and by `coordctl config faults`.
 
-        `report_version` lets the dashboard show which version of the configuration this program uses. That costs a
-        session, and one write after each change.
+        `report_version` lets the dashboard show which version of the configuration this program uses. To report the
+        version, the client opens a session, and writes one key after each change of the configuration.
         """
         with lazy.importing():
             from coordinator_common.configuration import keys

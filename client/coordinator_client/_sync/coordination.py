@@ -153,7 +153,7 @@ class Coordination(KeySpace):
         prev: bool = False,
         timeout_s: float | None = None,
     ) -> model.PutResult:
-        """Writes a key only if a certain holder still holds its lock; raises FenceStale otherwise.
+        """Writes a key only if the given lock holder still has its lock; raises FenceStale otherwise.
 
         `holder` is the holder's key, and `fence` is its fencing token. This method is for a program that works on
         behalf of the lock's holder, and has received `Lock.key` and `Lock.fence` from the holder. The holder itself

@@ -127,7 +127,7 @@ class ServiceView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether the view gets no updates now. `instances()` is then the last known state, perhaps from a file."""
+        """Whether the view gets no updates now. `instances()` then returns the last known instances."""
         return not (self._confirmed and self._following)
 
     def balancer(
@@ -245,7 +245,8 @@ class ServicesView(LiveView[Change]):
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
         """Returns the instances of each service that has any, all as of one revision.
 
-        The mapping is keyed by the portable name of the service, which is the spelling used in keys and in DNS.
+        The returned mapping is keyed by normalised service names, as used in DNS: for example, `My_App` becomes
+        `my-app`.
         """
         self._warn_unless_opened()
         return self._tables.services

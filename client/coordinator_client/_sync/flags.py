@@ -114,8 +114,8 @@ class Flags(LiveView[str]):
         `default`. `user` identifies the user, so that a rollout always gives that user the same value; a number or UUID
         counts as the same user as its text form. `attributes` are the attributes that the rules of the flag test.
 
-        A `user` that can't be an id, such as a dictionary or a context of OpenFeature, counts as a user without an id.
-        A warning is then logged, once for each flag.
+        If `user` has a type that can't serve as an id, such as a dictionary or an OpenFeature context, the flag is
+        evaluated as if no `user` was given. A warning is then logged, once for each flag.
         """
         self._warn_unless_opened()
         evaluate = self._table.evaluate if user.__class__ in ID_TYPES else self._evaluate_checked
@@ -212,8 +212,8 @@ class Flags(LiveView[str]):
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until evaluations reflect all changes up to `revision`, and then returns True.
 
-        Pass the revision that a write returned, such as `Client.switch_flag` or `Client.put_flag`. The timeout and the
-        errors are the same as for `Cache.wait_for_revision`.
+        Pass the revision from the result of a write such as `Client.switch_flag` or `Client.put_flag`. The timeout and
+        the errors are the same as for `Cache.wait_for_revision`.
         """
         return self._progress.wait(revision, timeout_s, self.check_open)
 

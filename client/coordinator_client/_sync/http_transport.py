@@ -48,7 +48,8 @@ def http_transport(
 
     Requests carry the host of the URL in the header `Host`. Django answers 400 unless that host is in `ALLOWED_HOSTS`.
 
-    Raises InvalidArgument, and ImportError if httpx is not installed. Close the httpx client before the view.
+    Raises InvalidArgument for an invalid argument, and ImportError if httpx is not installed. Close the httpx client
+    before you close `view`.
     """
     needed = ("httpx", "h2") if http2 else ("httpx",)
     for name in needed:

@@ -56,9 +56,9 @@ class KeySpace(io.LoopBound):
     ) -> model.KeyValue | None:
         """Returns a key, or None if it does not exist.
 
-        With `revision`, the call returns the key as it was at that revision. With `local`, it reads the node's own
-        state, which may be outdated. With `min_revision`, the node waits until it has applied that revision. Raises
-        Compacted or FutureRevision.
+        With `revision`, the call returns the key as it was at that revision. With `local`, the node that gets the call
+        answers from its own copy of the data, which may be outdated. With `min_revision`, the node waits until it has
+        applied that revision. Raises Compacted or FutureRevision.
         """
         # This does not call `range`, whose code for paging and retries would cost as much time as the rest of the call.
         request = kv_pb2.RangeRequest(
@@ -87,7 +87,7 @@ class KeySpace(io.LoopBound):
         start_after: str | bytes = b"",
         timeout_s: float | None = None,
     ) -> model.RangeResult:
-        """Returns the keys that start with `key` (`prefix`) or lie in [key, range_end), all as of one revision.
+        """Returns the keys that start with `key` (with `prefix=True`) or lie in [key, range_end), at one revision.
 
         A large result is fetched in pages, and `timeout_s` applies to each page. To get keys as they arrive, use
         `range_all`. With `limit`, at most that many keys are returned. The result's `more` is then True if there are
@@ -172,8 +172,8 @@ class KeySpace(io.LoopBound):
     ) -> io.Listing[model.KeyValue]:
         """Iterates over all matching keys as they were at one revision, fetching them in pages.
 
-        Raises Compacted if that revision is compacted meanwhile, and ClusterMismatch if the cluster is recreated or
-        restored from a backup.
+        All pages are read at one revision. Raises Compacted if that revision is compacted during the iteration, and
+        ClusterMismatch if the cluster is recreated or restored from a backup.
         """
         request = kv_pb2.RangeRequest(
             selector=selector(key, prefix=prefix, range_end=range_end),
@@ -303,7 +303,10 @@ class KeySpace(io.LoopBound):
         on_part: Callable[[model.DeleteResult], object] | None = None,
         timeout_s: float | None = None,
     ) -> model.DeleteResult:
-        """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
+        """Deletes one key or many keys, in one revision.
+
+        With `prefix`, the call deletes all keys that start with `key`. With `range_end`, it deletes the keys in [key,
+        range_end).
 
         The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. With
         `in_parts`, there is no such limit: the keys are deleted in ascending order, a few thousand per request. Other

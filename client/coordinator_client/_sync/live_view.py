@@ -90,8 +90,9 @@ class Reader(io.LoopBound, Iterating[Item]):
     def next(self, timeout_s: float | None = None) -> Item:
         """Returns the next change; waits for it at most `timeout_s` seconds, by default without limit.
 
-        Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the object that made it or the client
-        is closed. While that object has an `error`, this method keeps waiting.
+        Raises DeadlineExceeded after `timeout_s`, and Closed once this iterator, its source (such as a `Cache`) or the
+        client is closed. If the source can't be updated, this method keeps waiting, and does not raise the source's
+        `error`.
         """
         deadline = NEVER if timeout_s is None else Deadline(timeout_s)
         while True:

@@ -76,10 +76,10 @@ class ItemQueue(io.LoopBound):
     def take(self, timeout_s: float | None = None) -> QueueItem:
         """Removes the first unclaimed item from the queue, and returns it.
 
-        No other program gets the item, so the item is lost if this program dies. If the queue is empty, the call waits
-        at most `timeout_s` seconds for an item, and then raises DeadlineExceeded. By default it waits without limit;
-        with 0 it does not wait. A call that raises OutcomeUnknown or is cancelled may have removed an item. Use `claim`
-        if no item may be lost.
+        A taken item is removed from the queue at once, so it is lost if this program dies before processing it. If the
+        queue is empty, the call waits at most `timeout_s` seconds for an item, and then raises DeadlineExceeded. By
+        default it waits without limit; with 0 it does not wait. A call that raises OutcomeUnknown or is cancelled may
+        have removed an item. Use `claim` if no item may be lost.
         """
         id, result = self._get_item(None, timeout_s)
         (deleted,) = result.responses
@@ -254,8 +254,8 @@ class Queue(ItemQueue):
     """A queue: first in, first out; made by `Client.queue`.
 
     Items are taken in the order in which they were put. The order is not strict when several programs take items at the
-    same moment: each then picks one of the first few items, so that they don't all compete for the same one. The keys
-    are /queues/<name>/items/… and /queues/<name>/claims/….
+    same moment: each then picks one of the first few items, so that they don't all compete for the same one. The queue
+    is stored in the keys /queues/<name>/items/… and /queues/<name>/claims/….
     """
 
     def __init__(self, keys: KeySpace, name: str) -> None:
@@ -366,9 +366,10 @@ class Claim(io.LoopBound):
     def done(self) -> None:
         """Removes the item from the queue.
 
-        Raises SessionLost if the claim was lost: another program may be processing the item, or have processed it.
-        Like any write, the call may raise OutcomeUnknown; call it again in that case. Raises Closed after `release`,
-        and after an earlier `done` has succeeded.
+        Raises SessionLost if the item is no longer reserved for this program, for example because the claim's session
+        has expired: another program may be processing the item, or have processed it. Like any write, the call may
+        raise OutcomeUnknown; call it again in that case. Raises Closed after `release`, and after an earlier `done` has
+        succeeded.
         """
         self._check()
         txn = self._mine().then(Delete(self._item_key), Delete(self._claim_key))

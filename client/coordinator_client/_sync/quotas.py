@@ -38,8 +38,8 @@ class Quotas(io.LoopBound):
         """Sets the quota of a prefix or of a user, replacing all limits of an existing quota. Needs the role root.
 
         The limits of a prefix are `keys` (the number of its keys) and `size_bytes` (the total size of its keys and
-        values). The limits of a user are `sessions`, `watches` and `writes_per_s`; the last two are counted on each
-        cluster member separately. Requests beyond a quota raise LimitExceeded.
+        values). The limits of a user are `sessions`, `watches` and `writes_per_s`; `watches` and `writes_per_s` are
+        counted on each cluster member separately. Requests beyond a quota raise LimitExceeded.
         """
         given = {
             "keys": keys,
@@ -71,7 +71,7 @@ class Quotas(io.LoopBound):
     def quotas(self, *, timeout_s: float | None = None) -> tuple[api.Quota, ...]:
         """Returns the user's own quota, and the quotas of the prefixes that the user may read.
 
-        With the role root, it returns all quotas.
+        A caller with the role root gets all quotas.
         """
         request = quota_pb2.ListQuotasRequest()
         reply = self._connection.call(quotas.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s)
@@ -82,8 +82,8 @@ class Quotas(io.LoopBound):
     ) -> tuple[api.Usage, ...]:
         """Returns the resources that the user occupies, such as keys, sessions and watches.
 
-        With the role root, the result has an entry for every user, and the users who occupy the most space come first.
-        `endpoint` is the member to ask; by default the member that the client is using.
+        If the caller has the role root, the result has an entry for every user, and the users who occupy the most space
+        come first. `endpoint` is the member to ask; by default the member that the client is using.
         """
         request = quota_pb2.UsageRequest()
         if endpoint is None:

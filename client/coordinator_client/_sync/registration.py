@@ -122,13 +122,13 @@ class Registration(Opening):
     key was deleted. If an operator deregistered the instance, it stays removed. If a health check removed the instance,
     it stays removed as long as its session lives.
 
-    If no node can be reached for longer than the TTL, the client considers the session lost. The cluster may still have
-    that session, for example after an outage of the whole cluster. The registration then resumes the session, and
-    programs that watch the service see no change.
+    If no node can be reached for longer than the TTL, the client assumes that the registration's session has expired.
+    The cluster may still have that session, for example after an outage of the whole cluster. The registration then
+    resumes the session, and programs that watch the service see no change.
 
-    The session is not resumed if the program has read the property `session`. The program may have stored other keys
-    under it, such as locks, and now believes that they are lost. So that those keys are really deleted, the
-    registration opens a new session instead.
+    After an outage longer than the TTL, a registration normally resumes its old session if the cluster still has it.
+    However, it opens a new session if the program has ever read the property `session`. Such a program may have
+    attached other keys to the old session, such as locks, and expects them to be deleted after the TTL.
     """
 
     def __init__(
@@ -263,7 +263,7 @@ class Registration(Opening):
 
     @property
     def session(self) -> Session | None:
-        """The current session of the registration; None until it has one. A lost session is replaced by a new one."""
+        """The current session of the registration; None until it has one. If it expires, a new one replaces it."""
         self._warn_unless_opened()
         session = self._session
         if session is not None:
@@ -290,8 +290,9 @@ class Registration(Opening):
     def open(self) -> Self:
         """Registers the instance and returns the registration; raises Unavailable, LimitExceeded, …
 
-        If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached, or when the
-        cluster lacks space or quota. The instance is then registered in the background as soon as possible.
+        If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached, when the
+        cluster's storage is full, or when a quota is used up. The instance is then registered in the background as soon
+        as possible.
         """
         if self._opened or self._stop.is_set():
             raise errors.Closed(
@@ -472,11 +473,11 @@ class Registration(Opening):
     def report(self, check: str, status: str = "passing", note: str = "") -> None:
         """Reports the result of a check that was registered as a TtlCheck: `passing`, `warning` or `critical`.
 
-        The result is valid for the TTL of the check, so report again before the TTL is over. Nothing is written in
-        three cases: the result has not changed, another registration has the same id, or an operator or a health check
-        has removed the instance. Raises InvalidArgument if there is no such check, Closed before `open` and after
-        `close`, and Unavailable or DeadlineExceeded if no node could be reached. After `drain_on_sigterm` has
-        deregistered the instance, this method does nothing.
+        A reported result is valid for the TTL of the check, so report again before the TTL is over. The result is not
+        written to the cluster if it has not changed, or if another registration has taken over the instance's id. Nor
+        is it written after an operator or a health check has removed the instance. Raises InvalidArgument if there is
+        no such check, Closed before `open` and after `close`, and Unavailable or DeadlineExceeded if no node could be
+        reached. After `drain_on_sigterm` has deregistered the instance, this method does nothing.
         """
         reporter = self._reporters.get(check) if isinstance(check, str) else None
         if reporter is None:

@@ -104,7 +104,7 @@ class Topic(io.LoopBound):
         returns only new messages.
 
         `after` may also be the `id` of a message. Unlike a revision, an id stays valid when the topic's keys are moved
-        or imported, but the reader has to fetch all messages to find it.
+        to another prefix or imported from an export file. However, the reader has to fetch all messages to find the id.
         """
         if isinstance(after, str):
             if not re.fullmatch(r"[0-9]{10}", after):

@@ -58,7 +58,7 @@ class Webhooks(io.LoopBound):
     def webhook(self, id: str, *, timeout_s: float | None = None) -> api.Webhook:
         """Returns a webhook. Raises NotFound if it does not exist.
 
-        Without the role root, the call also raises NotFound for a webhook of another user.
+        A webhook of another user is reported as NotFound, unless the caller has the role root.
         """
         request = webhook_pb2.GetWebhookRequest(id=validation.text(id, "id"))
         reply = self._connection.call(webhooks.GET, request, safe=True, timeout_s=timeout_s)
