@@ -212,8 +212,9 @@ class NoInstance(CoordinatorError):
 class NotUsableHere(CoordinatorError, RuntimeError):
     """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
 
-    This error is also raised if a test uses one of Coordinator's pytest fixtures, but calls a cluster other than the
-    test cluster. That protects your real data.
+    This error is also raised if a test uses one of Coordinator's pytest fixtures, but calls one of your own clusters: a
+    cluster that `connect()` could find by itself outside the test, or that a client was created for while pytest
+    imported the tests.
     """
 
 

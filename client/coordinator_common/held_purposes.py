@@ -41,8 +41,8 @@ class Covered(NamedTuple):
 def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
     """Yields each purpose whose permissions are all included in `held`.
 
-    It also yields None for each permission that matches no purpose. At each None, the caller can pause a long search
-    and run other tasks.
+    It also yields None each time that it tries a permission against a purpose and finds no match. At each None, the
+    caller can pause a long search and run other tasks.
     """
     left = dict(held)
     for purpose in PURPOSES:

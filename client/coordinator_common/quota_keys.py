@@ -1,4 +1,4 @@
-"""Quotas, and the keys that store them. These are ordinary keys, so they are replicated and backed up."""
+"""Quotas, and the keys that store them. Like other keys, these are replicated, are backed up and have authors."""
 
 from __future__ import annotations
 

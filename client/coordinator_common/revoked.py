@@ -20,7 +20,7 @@ ID = re.compile(r"[0-9A-F]{1,64}(-[0-9a-f]{16})?")
 """A certificate's id: its serial number and a hash of its issuer. Without the hash, it matches every issuer."""
 REVOCATIONS_MAX = 10_000
 COPIES = "revoked"
-"""When a certificate is revoked, it is copied into a folder with this name, next to the certificate's file."""
+"""A revoked certificate is copied into a subfolder with this name, if its folder also holds its private key."""
 
 _SERIAL_NUMBER = re.compile("[0-9A-Fa-f]{1,40}")
 """A serial number in hexadecimal. It has at most 20 bytes (RFC 5280, section 4.1.2.2)."""

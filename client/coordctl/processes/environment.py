@@ -15,7 +15,7 @@ _added: set[str] = set()
 
 
 def set_default(name: str, value: str) -> None:
-    """Sets an environment variable unless it is already set. The commands that coordctl runs don't inherit it."""
+    """Sets an environment variable unless it is already set. Commands run by coordctl don't inherit this default."""
     if name not in os.environ:
         os.environ[name] = value
         _added.add(name)

@@ -1,8 +1,8 @@
 """The keeper: a process between coordctl and a command, which ends the command's descendants if coordctl can't.
 
-The keeper kills the descendants when its socket to coordctl closes. The socket closes no matter how coordctl dies. It
-also ends them at a deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process
-group, so it is not stopped or killed together with that group. It runs without site-packages.
+The keeper kills the descendants when its socket to coordctl closes. The socket closes no matter how coordctl dies. The
+keeper also ends the descendants at a deadline that coordctl must keep extending. The keeper blocks signals and leaves
+coordctl's process group, so it is not stopped or killed together with that group. It runs without site-packages.
 
 Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
 the arguments of `_start`. The keeper sends pairs of an event name and a number, such as a process id, a wait status or

@@ -24,7 +24,7 @@ class Shortage(NamedTuple):
 
 
 def shortage(name: str, limit_bytes: int, quota_bytes: int) -> Shortage | None:
-    """Returns a warning if the node `name` would run out of memory before its data reaches `quota_bytes`.
+    """Returns a warning if the node `name` could run out of memory before its data reaches `quota_bytes`.
 
     Returns None if the memory is enough. A `limit_bytes` of 0 means that the node has no memory limit.
     """

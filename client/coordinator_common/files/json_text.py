@@ -27,7 +27,7 @@ def as_utf8(content: bytes) -> bytes:
 
 
 def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
-    """Parses JSON text. Raises InvalidDocument, which names the faulty line or object key.
+    """Parses JSON text that `decode` has returned. Raises InvalidDocument, which names the faulty line or object key.
 
     `fraction` converts the numbers that are written with a decimal point or an exponent. By default they become floats,
     which must be finite.

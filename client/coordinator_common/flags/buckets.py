@@ -16,7 +16,7 @@ SPACE = 1 << 32
 
 
 def _head(kind: int, number: int) -> bytes:
-    """Returns the first bytes of a CBOR item, which encode its type and its length or integer value."""
+    """Encodes the start of a CBOR item (its type, and its length or integer value) in the shortest form."""
     if number < 24:
         return bytes((kind | number,))
     for size, (code, form) in enumerate(((24, ">B"), (25, ">H"), (26, ">I"), (27, ">Q"))):

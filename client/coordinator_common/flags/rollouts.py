@@ -84,9 +84,9 @@ def resumed(rollout: Rollout, percent: float) -> Rollout:
 def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
     """Returns the rollout to store when a write replaces the rollout `before` by `after`.
 
-    A write can resume the schedule explicitly, by raising `Schedule.resumed`; `after` is then stored unchanged. Any
-    other write leaves a stopped schedule stopped. A write that lowers the percentage stops the schedule, unless it
-    brings a new schedule that shares no step with the old one.
+    A write can resume the schedule explicitly, by raising `Schedule.resumed`; `after` is then stored unchanged.
+    Otherwise, a write that only repeats a stopped schedule leaves it stopped. A write that lowers the percentage stops
+    the schedule, unless it brings a new schedule that shares no step with the old one.
     """
     if before is None or _is_stopped(after):
         return after
@@ -150,7 +150,7 @@ class Replacement(NamedTuple):
     value: bytes
     stays_off: bool = False
     stopped: str = ""
-    """The reason why the submitted rollout is stored as stopped. It is empty if the rollout is not stopped."""
+    """Why the rollout does not continue as the submitted definition says. It is empty if the rollout does."""
 
 
 def has_decisions(value: bytes) -> bool:

@@ -73,7 +73,7 @@ from coordinator_common.http2.limits import Counters, FloodLimits, Http2Limits
 JOINED_SIZE_BYTES_MAX = 4_096
 """Payloads up to this size are copied into one buffer with their frame headers. Larger ones are not copied."""
 OUTPUT_PIECES_MAX = 4_096
-"""While the output holds more than this many buffers, no more DATA frames are added, even if a window opens."""
+"""While the output holds more than this many buffers, queued content is held back even if its window opens."""
 SENT_FRAME_SIZE_BYTES_MAX = 65_536
 """The maximum size of a DATA frame that we send, even if the peer accepts more, so that streams take turns."""
 
@@ -720,7 +720,7 @@ class Connection(ABC):
 
     @abstractmethod
     def _stop_accepting_streams(self) -> int:
-        """Stops accepting the peer's new streams. Returns the id of the last accepted stream, for GOAWAY."""
+        """Stops accepting the peer's new streams. Returns the last accepted stream's id, which is then final."""
 
     def _fail_too_large(self, stream: Stream, events: list[Event]) -> None:
         self._counters.count("header_lists_too_large")

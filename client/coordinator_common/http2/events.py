@@ -82,7 +82,7 @@ class PingAck(msgspec.Struct, gc=False):
 class ConnectionEnded(msgspec.Struct, gc=False):
     """The peer violated the protocol or a limit. The caller must write the remaining output, then disconnect.
 
-    There is no `Reset` for streams that were open.
+    Further input is ignored. There is no `Reset` for streams that were open.
     """
 
     code: int
