@@ -248,8 +248,8 @@ class Rollback(Disaster):
         chance, self.strangers = self._chance, []
         self.fork = chance.randrange(6, LAST - 4)
         """The first entry in which the histories differ."""
-        # The rolled-back members continue from the last term that they remember, so they may reuse a term of the other
-        # members.
+        # The rolled-back members continue with a term after the last term that they remember, so they may reuse a term
+        # of the other members.
         term = self._log[self.fork - 3].term + 1 + (chance.random() < 0.3)
         elected = bundle([LeaderElected(term, chance.getrandbits(62)), UseVersion(2)])
         branch = [

@@ -1,4 +1,7 @@
-"""Counterexamples from tests/model. A member forgets a vote, an acknowledgement or a change of the members."""
+"""Counterexamples from tests/model.
+
+A member loses the end of its journal, and so forgets a term, a vote, an acknowledgement or a change of the members.
+"""
 
 from __future__ import annotations
 

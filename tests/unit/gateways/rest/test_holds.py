@@ -147,7 +147,7 @@ async def test_a_request_that_the_node_ends_starts_no_grace(rest: Rest, how, mon
 )
 async def test_an_invalid_request_leaves_nothing(rest: Rest, fields, word) -> None:
     reply = await rest.ask("POST", f"{PATH}/hold", BODY | fields)
-    # With any status but 400, a client's retry loop would keep trying the next node forever.
+    # With any status but 400, 401 or 403, a client's retry loop would keep trying the next node forever.
     assert reply.status == 400 and word in reply.body.decode()
     assert rest.node.state.session_count == 0
 

@@ -104,7 +104,7 @@ export class SplitView {
     return name;
   }
 
-  /** @returns {import("../lib/dom.js").Child} the controls that create an item, shown with the list or table */
+  /** @returns {import("../lib/dom.js").Child} the controls to create or open an item, shown with the list or table */
   creation() {
     return null;
   }
