@@ -54,7 +54,8 @@ class Application(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the last write to any of the application's configuration keys."
+            description="The revision of the application's most recently written configuration document or single "
+            "property."
         ),
     ]
 

@@ -1,4 +1,8 @@
-"""Prometheus metrics about services that are dead (all instances lost) or down (no healthy instance)."""
+"""Prometheus metrics about services that are dead or down.
+
+A dead service has lost all its instances through failures. A service is down if it has critical instances and no
+healthy instance.
+"""
 
 from __future__ import annotations
 

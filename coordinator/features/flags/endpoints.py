@@ -310,7 +310,7 @@ class MetricsReply(Struct, kw_only=True):
             str,
             Meta(
                 description="Why the metrics stopped the rollout. The field is missing if all metrics are within the "
-                "rollout's limits."
+                "rollout's limits, or if no rollout is in progress."
             ),
         ]
         | UnsetType
@@ -743,7 +743,7 @@ class FlagApi:
         return found
 
     async def export_flagd(self, call: HttpCall) -> dict[str, Any]:
-        """Exports all valid feature flags in flagd's file format.
+        """Exports the newest valid definition of each feature flag in flagd's file format.
 
         Rollouts are converted to targeting rules, without their scheduled increases and their gates (the limits that
         trigger a rollback).

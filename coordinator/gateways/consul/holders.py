@@ -26,7 +26,7 @@ KNOWN_S = 0.1
 
 
 class Holders:
-    """The sessions that may hold locks on the keys that a blocking query returns."""
+    """The sessions that appear in the answer to a blocking query, and that may hold locks."""
 
     def __init__(self, sessions: Iterable[int] | None, *, delayed: bool) -> None:
         """`delayed` is True if a lock stays blocked for a while after its session ends. It is False for a semaphore.

@@ -9,7 +9,7 @@ import uuid
 from coordinator.gateways.consul.errors import ConsulError
 
 UNKNOWN = 1 << 63
-"""The placeholder id that `session_in` returns for an invalid UUID. No real Consul session has this id."""
+"""The id that `session_in` returns for a text that `uuid_of` did not make. No real Consul session has this id."""
 UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 

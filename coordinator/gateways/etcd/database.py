@@ -205,7 +205,7 @@ def _alarm(alarm: RaisedAlarm) -> bytes:
 
 
 def _user(user: User) -> tuple[bytes, bytes]:
-    """Returns an `authpb.User`, without the password's hash, which etcd could not read."""
+    """Returns an `authpb.User`, without the password's hash, which etcd can't read. The password must be set again."""
     name = user.name.encode()
     roles = b"".join(field(3, role.encode()) for role in user.roles)
     options = auth_pb2.UserAddOptions(no_password=not user.password_hash)

@@ -39,8 +39,8 @@ class SubscribersQuery(Struct, kw_only=True):
 class SubscriberList(ServiceSubscribers, kw_only=True):
     """The subscribers of a service.
 
-    Clients that ask for this service by name are listed before clients that watch all services. Within each of these
-    two groups, clients are sorted by the name of the service that they themselves provide.
+    Clients that ask for this service by name are listed before clients that watch many or all services. Within each of
+    these two groups, clients are sorted by the name of the service that they themselves provide.
     """
 
     display_names: DisplayNames | UnsetType = UNSET

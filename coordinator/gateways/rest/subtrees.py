@@ -307,7 +307,7 @@ class SubtreeApi:
         """Copies or renames a key, or all keys below a path, in one revision.
 
         The keys keep ZooKeeper's ACLs and sequence counters, and Consul's flags. Keys that belong to sessions can be
-        renamed, but are not copied. Locks that are in use, and the keys of registered service instances, are neither
+        renamed, but are not copied. Locks that are in use, and service instances that belong to sessions, are neither
         renamed nor copied.
 
         Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root copies
@@ -420,7 +420,7 @@ class SubtreeApi:
     async def summarise_export(self, call: HttpCall, query: SummaryQuery) -> ExportSummary:
         """Counts the selected keys, and how many of them an export would leave out.
 
-        An export leaves out locks, service instances, the cluster's own records, and keys that belong to a session.
+        An export leaves out locks, the cluster's own records, and keys that belong to a session.
         """
         node, selector = call.node, with_prefix(query.prefix or b"")
         if query.key is not None:
