@@ -17,7 +17,9 @@ from coordinator_common.contexts import FIELDS, FILES, NAME, ContextFile, find_c
 def context() -> None:
     """Manages contexts, which are named sets of connection settings.
 
-    A context holds the endpoints, certificates and user for one cluster. Other commands select it with --context.
+    A context holds the endpoints, certificates and user for one cluster.
+
+    --context NAME, which other commands take, selects the context NAME.
     """
 
 

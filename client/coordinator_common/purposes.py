@@ -167,8 +167,8 @@ REGISTER = Purpose(
 MACHINE = Purpose(
     "machine",
     "NODE",
-    "Permission to set the address, health checks and maintenance mode of this machine, which affect all services on "
-    "it.",
+    "Permission to set the address, health checks and maintenance mode of the named machine. These settings affect "
+    "all services on that machine.",
     _parts(
         READ_WRITE,
         services.MACHINES + "{name}",
@@ -201,7 +201,8 @@ CONFIG = Purpose(
 LOCKS = Purpose(
     "locks",
     "NAME",
-    "Permission to use the locks, elections, semaphores, barriers and counters named NAME or NAME.*.",
+    "Permission to use the locks, elections, semaphores, barriers and counters whose name is NAME or starts with "
+    "`NAME.`.",
     (
         *_folders("locks", "elections", "semaphores", "double-barriers"),
         *_named("barriers", "counters"),
@@ -211,21 +212,21 @@ LOCKS = Purpose(
 QUEUES = Purpose(
     "queues",
     "NAME",
-    "Permission to use the queues named NAME or NAME.*.",
+    "Permission to use the queues whose name is NAME or starts with `NAME.`.",
     _folders("queues", "priority-queues"),
     _word,
 )
 TOPICS = Purpose(
     "topics",
     "NAME",
-    "Permission to publish and subscribe to the topics and channels named NAME or NAME.*.",
+    "Permission to publish and subscribe to the topics and channels whose name is NAME or starts with `NAME.`.",
     (*_folders("topics"), *_named("channels")),
     _word,
 )
 FLAGS = Purpose(
     "flags",
     "NAME",
-    "Permission to evaluate and change the feature flags named NAME, NAME.* or NAME/*.",
+    "Permission to evaluate and change the feature flags whose name is NAME or starts with `NAME.` or `NAME/`.",
     (
         *_named("flags", "flags-evaluated"),
         *_parts(READ_WRITE, "/flags/{name}/*", "/flags-evaluated/{name}/*"),

@@ -48,7 +48,7 @@ class Limits(Section):
         "Maximum number of operations and compares in a transaction, including its nested transactions.",
     )
     txn_depth_max: int = limit(
-        16, "Maximum nesting depth of a transaction. This limit can only be lowered."
+        16, "Maximum nesting depth of a transaction. The limit can't be raised above its default."
     )
     range_reply_size_bytes_max: int = limit(
         3 * MIB,

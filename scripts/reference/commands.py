@@ -108,11 +108,18 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
     return [(f"`{names}`", inline(_notes(text))) for names, text in records]
 
 
+def _in_words(note: str) -> str:
+    """Spells out click's notation for a range of numbers, such as `x>=1`."""
+    note = re.sub(r"^(\S+)<=x<=", r"the value must be from \1 to ", note)
+    note = re.sub(r"^x>=", "the value must be at least ", note)
+    return re.sub(r"^x>", "the value must be greater than ", note)
+
+
 def _notes(text: str) -> str:
     """Turns what click appends in brackets, such as `[default: 3]`, into sentences."""
 
     def sentence(note: re.Match[str]) -> str:
-        parts = (f"`{one}`" if re.search(r"x[<>]", one) else one for one in note[1].split("; "))
+        parts = map(_in_words, note[1].split("; "))
         return " " + " ".join(f"{part[0].upper()}{part[1:]}." for part in parts)
 
     return re.sub(r"(?:^|  )\[([^]]+)\]", sentence, text)

@@ -133,7 +133,8 @@ class PowerOfTwo:
 
     Comparing two random instances spreads the load almost as evenly as comparing all instances (Mitzenmacher 2001).
 
-    Unlike LeastOutstanding, this policy does not make many clients choose the same instance at once.
+    With no calls in flight, LeastOutstanding always chooses an instance with the highest weight, while this policy can
+    also choose others.
     """
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:

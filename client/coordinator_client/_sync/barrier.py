@@ -157,7 +157,7 @@ class DoubleBarrier(io.LoopBound):
                 )
 
     def leave(self, timeout_s: float | None = None) -> None:
-        """Leaves the barrier, and waits until all other participants have left it, at most `timeout_s` seconds.
+        """Leaves, and waits until all participants that entered with this one have left, at most `timeout_s` seconds.
 
         By default it waits without limit. A participant whose session has ended counts as having left. Raises
         DeadlineExceeded after `timeout_s`. Even then this participant has left, and it may call `leave` again to

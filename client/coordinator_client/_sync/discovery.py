@@ -127,7 +127,10 @@ class ServiceView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether the view gets no updates now. `instances()` then returns the last known instances."""
+        """Whether the view gets no updates now.
+
+        `instances()` then returns the last known instances, which may have been loaded from the file `keep_in`.
+        """
         return not (self._confirmed and self._following)
 
     def balancer(

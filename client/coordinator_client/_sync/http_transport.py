@@ -41,8 +41,8 @@ def http_transport(
     and `ejection`, see `ServiceView.balancer`. `port` is the name of an entry in the instances' `ports`, to use instead
     of their main port. `hash_key` is the header whose value a ConsistentHash policy hashes.
 
-    A request may fail after an instance has received it. It is then retried only if it is idempotent, and at most
-    `retries` times. No retry begins after `retry_s` seconds.
+    If an instance may already have processed a failed request, the request is retried only if it is idempotent, and at
+    most `retries` times. No retry begins after `retry_s` seconds.
 
     `verify`, `http1`, `http2` and `limits` are passed to the `httpx.HTTPTransport` of each instance.
 

@@ -127,8 +127,9 @@ class Registration(Opening):
     resumes the session, and programs that watch the service see no change.
 
     After an outage longer than the TTL, a registration normally resumes its old session if the cluster still has it.
-    However, it opens a new session if the program has ever read the property `session`. Such a program may have
-    attached other keys to the old session, such as locks, and expects them to be deleted after the TTL.
+    However, it opens a new session if the program has obtained the old session from the property `session`. Such a
+    program may have attached other keys to the old session, such as locks, and expects them to be deleted after the
+    TTL.
     """
 
     def __init__(

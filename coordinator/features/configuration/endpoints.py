@@ -47,8 +47,8 @@ class Application(Struct, kw_only=True):
     documents: Annotated[
         int,
         Meta(
-            description="The number of the application's documents, including properties that are stored in keys of "
-            "their own."
+            description="The number of the application's configuration keys that the user may read. Each key holds a "
+            "document, a file or a single value."
         ),
     ]
     revision: Annotated[

@@ -209,8 +209,8 @@ class FlagSummary(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="When the flag was last evaluated, accurate to about an hour. The field is missing "
-                "if the flag was never evaluated."
+                description="When the flag was last evaluated, accurate to about an hour. The field is missing if no "
+                "evaluation was reported. Programs that may not write below `/flags-evaluated/` report none."
             ),
         ]
         | UnsetType

@@ -368,10 +368,11 @@ class SubtreeApi:
     async def restore(self, call: HttpCall, body: Restore) -> Restored:
         """Restores an earlier version of a key, including the `flags` that Consul's clients store with it.
 
-        The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. An existing key stays in
+        The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. The request fails if each
+        ACL allows something that the other does not, or if the caller may not change the ACL. An existing key stays in
         its current session. A deleted key returns to its former session; if that session has ended, the request fails
-        with 412. As an exception, a key that was written with its own TTL can be restored after its session has ended,
-        if the time since its deletion is less than that TTL. Its TTL then starts again.
+        with 412. Keys that were written with a TTL are an exception: if such a key was deleted before it expired, it
+        can be restored until one TTL has passed since the deletion. Its TTL then starts again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))

@@ -82,7 +82,8 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
                 "--overwrite",
                 is_flag=True,
                 help="Replace existing keys in the target, and delete keys that the source does not have. Without "
-                "this option, the command changes and deletes only the copies that it has made in this run.",
+                "this option, the command refuses to start if the target already has keys in the copied range, and "
+                "later changes only its own copies.",
             ),
             click.option(
                 "--allow-deletions",
@@ -127,9 +128,10 @@ ETCD = options(
         "$ETCDCTL_USER]",
     ),
 )
-ZOOKEEPER_SERVERS = "Addresses of the ZooKeeper servers, as host:port,...[/chroot]"
+ZOOKEEPER_SERVERS = "Addresses of the ZooKeeper servers, separated by commas. A chroot path may follow, as in a:2181,b:2181/app."
 ZOOKEEPER_NODES = (
-    "The `zookeeper_address` of one or more Coordinator nodes, as host:port,...[/chroot]"
+    "The `zookeeper_address` of one or more Coordinator nodes, separated by commas. A chroot path may follow, as in "
+    "a:2181,b:2181/app."
 )
 ZOOKEEPER = options(
     "ZooKeeper",
