@@ -32,7 +32,8 @@ FIRST_RUN_S = 1.0
 RESTORED_S_MAX = 60.0
 """How long a check result that was saved before a restart stays valid, counted from when it was saved.
 
-The results of TTL checks expire with their TTL instead.
+The limit no longer applies once the check has had a regular run. The results of TTL checks expire with their TTL
+instead.
 """
 CLOCK_STEP_S_MAX = 1.0
 """Saved results are discarded if their time lies more than this far in the future.

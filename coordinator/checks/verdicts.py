@@ -95,8 +95,8 @@ def verdict(
 ) -> InstanceState | None:
     """Counts the outcome of a run, and returns the check's result, or None if the last result stays.
 
-    A run whose outcome differs from the current status changes neither the status nor the note. The result changes only
-    when the number of such runs in a row reaches the check's threshold.
+    A failed run of a passing check, or a successful run of a failing check, changes neither the status nor the note
+    until the number of such runs in a row reaches the check's threshold.
     """
     passed = outcome.status != "critical"
     status = counter.observe(passed) if startup.observe(passed) else None

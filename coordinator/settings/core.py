@@ -228,8 +228,8 @@ class Limits(Section):
     guard_share_percent: int = limit(
         50,
         "If more than this percentage of a service's instances fail, self-preservation (the guard) keeps them listed "
-        "for a while. An instance counts as failed if its keep-alives are overdue, or if its session expired during "
-        "the last `guard_window_ms`.",
+        "for a while. An instance counts as failed if its keep-alives are overdue, or if its session expired or its "
+        "host was lost during the last `guard_window_ms`.",
     )
     guard_instances_min: int = limit(
         4,
@@ -268,7 +268,7 @@ class Limits(Section):
     subscriber_unread_bytes_max: int = limit(
         8 * MIB,
         "Maximum total size of the unread messages queued for one subscriber. A subscriber that exceeds this limit "
-        "is disconnected.",
+        "loses all its subscriptions.",
     )
     published_size_bytes_max: int = limit(
         64 * MIB,

@@ -50,7 +50,7 @@ class Listening:
     tls: bool
     """Whether the node's client TLS settings, such as `tls_cert_file`, apply to this server.
 
-    If it does not, a non-loopback address requires `insecure` or `allowed_by`. See `load._danger` for the exceptions to
+    If they do not, a non-loopback address requires `insecure` or `allowed_by`. See `load._danger` for the exceptions to
     this rule.
     """
     local_port: int | None

@@ -160,8 +160,8 @@ class Admission:
         branches = changes_of(command.effect, state)
         grows = command.adds_details or any(sum(size for *_, size in each) > 0 for each in branches)
         if command.session_bytes is not None:
-            # Always allow a user's first session. A client needs a session to give its write requests ids, so without
-            # one the user could not delete keys to free space.
+            # Don't count a user's first session as growth. A client needs a session to give its write requests ids, so
+            # without one the user could not delete keys to free space.
             grows = grows or bool(sessions.count)
         elif command.request is not None and command.effect is not None and not grows:
             # The result of a write is stored until the client acknowledges it, and takes space too. Count it as growth

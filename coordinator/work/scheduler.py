@@ -185,7 +185,7 @@ class Scheduler:
         self._left_at = 0.0
         """When the queues were last served."""
         self.worked_s = 0.0
-        """The total time spent running queued work, in seconds."""
+        """The total seconds spent running queued work. Each slice counts as at most `DELAY_S_MAX`."""
 
     def fit_to_elections(self, timeout_s: float) -> None:
         """Keeps the budget far below the shortest election timeout."""

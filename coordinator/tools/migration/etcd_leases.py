@@ -13,7 +13,10 @@ PERIOD_S = 0.5
 TTL_S_MIN = 5
 """The minimum TTL with which a lease is granted in the target."""
 MARGIN_S = 6.0
-"""A lease in the target is renewed when it has less time left than this, even if the source's lease ends sooner."""
+"""A copied lease that is still needed is renewed when it has less time left than this.
+
+That happens even if the source's lease ends sooner.
+"""
 
 
 class _Copy(NamedTuple):

@@ -2,8 +2,8 @@
 
 Forcing a healthy member into a new cluster would split its cluster. So every start with the flag is recorded, and the
 flag has no effect once a record exists. The record is a file inside the data folder, because that folder may be a
-mounted volume, and nothing outside it may survive a restart. A second record is beside the folder, so that it survives
-if the folder is replaced.
+mounted volume, and thus the only place that survives a restart. A second record is beside the folder, so that it
+survives if the folder is replaced.
 """
 
 from __future__ import annotations

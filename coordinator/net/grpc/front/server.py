@@ -197,7 +197,7 @@ class FrontServer:
 
         The server immediately sends a GOAWAY, which asks clients to make new calls elsewhere. Calls that they make
         before they read it are still served. A connection is closed when its client has read the GOAWAY and has all its
-        responses. This way, only calls that are safe to retry can fail.
+        responses. This way, the server refuses no call that would be unsafe to retry.
         """
         for bound in self._sockets:
             bound.close()
