@@ -248,7 +248,10 @@ class Remains:
         `last_voters` are the newest voters in any copy. A voter that was added later has received those writes.
         """
         voters = self.member_set.voters if self.member_set else last_voters
-        if not removed_partners_in(self._disk) & voters or not last_voters <= voters:
+        removed = removed_partners_in(self._disk)
+        no_copy_has_removal = bool(removed & last_voters)
+        only_partner_has_removal = bool(removed & voters) and last_voters <= voters
+        if not (no_copy_has_removal or only_partner_has_removal):
             return False
         try:
             lost = recover(ReadOnlyDisk(self._disk), owned=True).lost

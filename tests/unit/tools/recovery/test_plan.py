@@ -69,6 +69,9 @@ def test_a_lost_removal_of_the_other_voter_is_reported_as_a_loss(tmp_path, monke
     # The partner may have received its removal, which shows nothing about later writes. A later voter has them all.
     assert Remains(alone).may_have_led_alone(frozenset({PEERS[0].id}))
     assert not Remains(alone).may_have_led_alone(frozenset({PEERS[0].id, PEERS[2].id}))
+    # The journal may even have lost the promotion of the voter that was removed.
+    (alone / f"journal.removed-{PEERS[2].id}").touch()
+    assert Remains(alone).may_have_led_alone(frozenset({PEERS[0].id, PEERS[2].id}))
 
 
 def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
