@@ -28,7 +28,7 @@ PAUSE_S = 0.1
 
 @click.group()
 def cert() -> None:
-    """Revokes certificates on all nodes. To create certificates, use `coordinator certs`."""
+    """Revokes certificates, and lists revoked ones. To create certificates, use `coordinator certs`."""
 
 
 @cert.command(

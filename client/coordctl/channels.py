@@ -75,11 +75,16 @@ def show_message(message: ChannelMessage) -> None:
     )
 
 
-@click.command("channels", short_help="Lists the channels that are in use.")
+@click.command(
+    "channels", short_help="Lists the channels that have subscribers or recent messages."
+)
 @click.argument("pattern", required=False, type=arguments.key)
 @shared_options
 def list_channels(pattern: bytes | None) -> None:
-    """Lists the channels that are in use. With PATTERN, lists only the matching channels."""
+    """Lists the pub/sub channels that have subscribers or recent messages.
+
+    With PATTERN, lists only the matching channels.
+    """
     with options().connect() as client:
         found = client.channels(pattern)
     printer = options().printer

@@ -180,7 +180,7 @@ def show_change(what: str, one: Member) -> None:
 @click.argument("target", required=False, type=arguments.text, shell_complete=completion.members)
 @shared_options
 def move_leader(target: str | None) -> None:
-    """Transfers the leadership to another member. The default is the voter with the most complete log.
+    """Transfers the leadership to another member. TARGET defaults to the voter with the most complete log.
 
     Writes are delayed while the leadership is being transferred.
     """

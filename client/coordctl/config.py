@@ -147,7 +147,7 @@ def list_documents(application: str | None) -> None:
     "--next",
     "early",
     is_flag=True,
-    help="Use the new versions of documents that are being rolled out.",
+    help="If a new version of a document is being rolled out, use that version instead of the current one.",
 )
 @click.option(
     "--platform",
@@ -270,7 +270,7 @@ _format_option = click.option(
 def put(application: str, file: BinaryIO, profile: str, label: str, format: str | None) -> None:
     """Stores FILE as a configuration document.
 
-    A file that can't be parsed is refused. Line endings and the encoding are normalized.
+    A file that can't be parsed is refused. The document is stored as UTF-8, with LF line endings.
 
     Warns if another document of the same profile overrides this document's values, or if an empty file replaces a
     document.
@@ -311,7 +311,7 @@ def _find_document(client: Client, application: str, profile: str, label: str) -
 @click.option("--delete", is_flag=True, help="Remove the document's schema.")
 @shared_options
 def schema(application: str, file: BinaryIO | None, profile: str, label: str, delete: bool) -> None:
-    """Gives a document a JSON Schema, against which all later versions are validated."""
+    """Sets the JSON Schema of a configuration document. All later versions of the document are validated against it."""
     if (file is None) != delete:
         raise click.UsageError("give either FILE or --delete")
     with options().connect() as client:
@@ -338,8 +338,8 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     multiple=True,
     metavar="NAME=VALUE",
     callback=arguments.pairs,
-    help="Also give the new version to instances with this label. If the option is repeated, an instance must have "
-    "all the labels.",
+    help="Give the new version to all instances with this label, in addition to those that --percent selects. If the "
+    "option is repeated, an instance must have all the labels.",
 )
 @click.option("--cancel", is_flag=True, help="End the rollout and discard the new version.")
 @click.option(

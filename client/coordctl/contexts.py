@@ -29,7 +29,8 @@ def context() -> None:
 def set_context(name: str) -> None:
     """Saves the given connection options, such as --endpoints, in the new or existing context NAME.
 
-    With --context, NAME starts as a copy of the given context. An option with an empty value removes that setting.
+    With --context OTHER, the settings of NAME are first replaced by those of the context OTHER. An option with an empty
+    value removes that setting.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument("a name has 1 to 63 letters, digits, dots, dashes and underscores")

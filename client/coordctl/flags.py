@@ -173,7 +173,7 @@ def show_written(
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
-    """Lists all flags, and the variants that users get."""
+    """Lists all flags, and shows for each who gets which variant."""
     with options().connect() as client:
         table = read_flags(client)
         try:
@@ -253,8 +253,8 @@ def put(name: str, definition: str | None) -> None:
     If the flag was switched off, it stays off. If its rollout schedule was stopped, the schedule restarts only if
     DEFINITION changes it.
 
-    Anything that you set earlier with `flag on` or `flag rollout` is part of the old definition, and is replaced with
-    it. The command tells you if some users lose the `on` variant as a result.
+    DEFINITION also overwrites anything that you set earlier with `flag on` or `flag rollout`. The command tells you if
+    some users lose the `on` variant as a result.
     """
     with options().connect() as client:
         if definition is None:
@@ -304,8 +304,8 @@ def on(name: str) -> None:
 def off(name: str, variant: str | None) -> None:
     """Switches flag NAME off: all users get the `off` variant, regardless of the defaults in the programs' code.
 
-    The targeting rule and the rollout percentage are kept, so that `flag on` can restore them. Scheduled rollout steps
-    are removed. The command works even if the cluster is out of space.
+    The targeting rule and the rollout percentage are kept, so that `flag on` can restore them. Scheduled changes of
+    that percentage are removed. The command works even if the cluster is out of space.
     """
     switch(name, False, variant)
 
@@ -322,20 +322,22 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 @click.option(
     "--variant",
     type=arguments.text,
-    help="The variant to roll out.  [default: the variant of the existing rollout, or on]",
+    help="The variant to roll out.  [default: the variant of the existing rollout, or else the variant named `on`]",
 )
 @click.option(
     "--resume",
     is_flag=True,
-    help="Restart the rollout's stopped schedule. Only the scheduled steps above PERCENT will run.",
+    help="Resume the scheduled increases of the rollout's percentage after they were stopped. Only the steps to a "
+    "percentage above PERCENT will run.",
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
-    """Gives a variant of flag NAME to PERCENT of the users.
+    """Rolls out a variant (one of the possible values) of flag NAME to PERCENT of the users.
 
     When you raise the percentage, the users who already have the variant keep it.
 
-    Lowering the percentage, or setting it to 0, removes all scheduled steps of the rollout.
+    Lowering the percentage, or setting it to 0, cancels all scheduled steps of the rollout. Raising it cancels only the
+    steps up to the new percentage.
 
     Users outside the rollout get the flag's default variant. If you roll out `on` while `on` is also the default,
     everybody would get it, so the command changes the default to `off`.
@@ -421,7 +423,11 @@ def read_value(text: str) -> Any:
 @click.argument("name", type=arguments.text)
 @shared_options
 def delete(name: str) -> None:
-    """Deletes flag NAME: every program uses its own default. Exits with 3 if there is no such flag."""
+    """Deletes flag NAME.
+
+    Programs that evaluate the flag then get the default value from their own code. Exits with 3 if there is no such
+    flag.
+    """
     with options().connect() as client:
         result = client.delete(ROOT + name)
     if not result.deleted:

@@ -88,7 +88,8 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
 @click.option(
     "--sequence",
     is_flag=True,
-    help="Append a ten-digit sequence number to the key. Each parent prefix has its own counter.",
+    help="Append a ten-digit sequence number to the key. Keys that are equal up to their last slash share one "
+    "counter.",
 )
 @click.option("--prev", is_flag=True, help="Also print the previous value.")
 @shared_options
@@ -380,7 +381,8 @@ def written_since(client: Client, prefix: bytes, revision: int) -> bool:
     "-y",
     "--yes",
     is_flag=True,
-    help="Don't ask for confirmation before deleting the prefix '' or /.",
+    help="Don't ask for confirmation when --prefix deletes all keys (KEY is empty) or all keys that begin with a "
+    "slash (KEY is /).",
 )
 @shared_options
 def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:

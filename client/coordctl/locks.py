@@ -70,8 +70,8 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     default=KILL_AFTER_S,
     show_default=True,
     help="Seconds to wait between SIGTERM and SIGKILL. coordctl sends these signals to COMMAND if the lock is lost, "
-    "and to any processes that COMMAND leaves behind. If the lock is about to expire, this delay is limited to a "
-    "fifth of --ttl.",
+    "and to any processes that COMMAND leaves behind. If the lock can't be renewed, coordctl stops COMMAND before "
+    "the lock expires, and waits at most a fifth of --ttl between the two signals.",
 )
 @click.option(
     "--kill-daemons",

@@ -54,7 +54,7 @@ def machine_json(found: registry_pb2.Machine) -> dict[str, Any]:
 @click.argument("name", type=arguments.text, metavar="MACHINE")
 @shared_options
 def show(name: str) -> None:
-    """Lists the instances on MACHINE, an address or a name. Exits with 3 if there are none."""
+    """Lists the instances on MACHINE, given by its address or name. Exits with 3 if there are none."""
     if not name:
         raise click.UsageError("MACHINE is empty")
     with options().connect() as client:

@@ -136,7 +136,8 @@ STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.RE
     "--check-http",
     type=arguments.text,
     metavar="URL",
-    help="Add an HTTP health check for this URL, or for this path on the instance.",
+    help="Add an HTTP health check that requests this URL. If only a path is given, it is requested from the "
+    "instance's address and port.",
 )
 @click.option(
     "--check-tcp",
@@ -547,7 +548,9 @@ def show_change(change: Change, names: ServiceNames) -> None:
 @click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
 @shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
-    """Marks INSTANCE of SERVICE as draining. The instance gets no new work and finishes its current work.
+    """Marks INSTANCE of SERVICE as draining, so that it gets no new work.
+
+    The instance can finish its current work.
 
     Exits with 3 if there is no such instance.
     """
@@ -597,8 +600,8 @@ def deregister(service: str, instance: str) -> None:
 def dismiss(service: str) -> None:
     """Clears the alert that SERVICE has lost all its instances. Exits with 3 if there is no such alert.
 
-    A service counts as dead after it has lost all its instances through failures. This command needs the rights to
-    discover and to register the service.
+    The alert appears when a service has lost all its instances through failures; the service is then shown as dead.
+    This command needs the rights to discover and to register the service.
     """
     with options().connect() as client:
         reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service), safe=False)

@@ -86,7 +86,7 @@ class Measurement:
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @shared_options
 def du(prefix: bytes, depth: int, limit: int, local: bool) -> None:
-    """Shows the number of keys and bytes below each prefix, with the largest prefix first.
+    """Shows the number of keys and bytes below each prefix, with the most bytes first.
 
     The column SIZE shows the space used by the current keys. HISTORY shows the space used by their earlier versions and
     by deleted keys. The sizes are calculated in the same way as for the cluster's size limit (the setting

@@ -72,7 +72,7 @@ class CoordinatorError(Exception):
 
 
 class RequestRefused(CoordinatorError):
-    """The request was refused and changed nothing. A retry would be refused, too."""
+    """The request was refused and changed nothing. A retry is refused, too, as long as the cause remains."""
 
     def __init__(
         self, message: str, reason: str = "", details: Mapping[str, str] | None = None
@@ -212,9 +212,9 @@ class NoInstance(CoordinatorError):
 class NotUsableHere(CoordinatorError, RuntimeError):
     """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
 
-    This error is also raised if a test uses one of Coordinator's pytest fixtures, but calls one of your own clusters: a
-    cluster that `connect()` could find by itself outside the test, or that a client was created for while pytest
-    imported the tests.
+    This error also protects your real clusters from tests: it is raised if a test that uses one of Coordinator's pytest
+    fixtures calls a real cluster. A cluster counts as real if `connect()` without arguments could find it outside the
+    test, or if a client for it was created while pytest imported the tests.
     """
 
 

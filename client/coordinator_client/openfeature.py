@@ -71,7 +71,10 @@ class FlagProvider(AbstractProvider):
         return Metadata("Coordinator")
 
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
-        """Waits like `Flags.wait_for_revision`. Raises Closed unless the provider has read the flags."""
+        """Waits until evaluations reflect all changes up to `revision`, like `Flags.wait_for_revision`.
+
+        Raises Closed if the provider has not loaded the flags. Call OpenFeature's `set_provider_and_wait` first.
+        """
         if (flags := self._flags) is None:
             raise errors.Closed("the provider has no flags: call set_provider_and_wait first")
         return flags.wait_for_revision(revision, timeout_s)

@@ -37,7 +37,8 @@ TABLE: dict[str, dict[str, str]] = {
         "endpoint health, cluster-health, check": "`coordctl doctor`",
         "endpoint hashkv": "`coordctl status --digest`",
         "alarm disarm":
-            "none: an alarm ends when its cause is gone; use `etcdctl` for alarms raised through etcd's API",
+            "none: an alarm ends when its cause is gone; to clear an alarm that a client raised through etcd's API, "
+'use `etcdctl alarm disarm`',
         "compaction, compact, defrag": "none: the nodes compact their history and files by themselves",
         "member": "`coordctl member`",
         "member update": "`coordctl member update-address MEMBER PEER_ADDRESS`",
@@ -61,7 +62,7 @@ TABLE: dict[str, dict[str, str]] = {
             "`_COORDCTL_COMPLETE=bash_source coordctl` for bash, or the same with `zsh_source` or `fish_source`",
         "put --lease": "`coordctl put --session ID`, or `coordctl put --ttl SECONDS`",
         "put --ignore-lease, put --ignore-value":
-            "none: pass the key's current value or session to `coordctl put` again",
+            "none: to keep the key's value or session (its lease), read it and pass it to `coordctl put`",
         "--prev-kv": "`coordctl put --prev`, `coordctl del --prev` or `coordctl watch --prev`",
         "--rev": "`coordctl get --revision NUMBER` or `coordctl watch --revision NUMBER`",
         "get --consistency": "`coordctl get --local`, for a read that may be stale",

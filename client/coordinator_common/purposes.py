@@ -201,8 +201,8 @@ CONFIG = Purpose(
 LOCKS = Purpose(
     "locks",
     "NAME",
-    "Permission to use the locks, elections, semaphores, barriers and counters whose name is NAME or starts with "
-    "`NAME.`.",
+    "Permission to use the locks, elections, semaphores, barriers and counters whose name is NAME, or starts with "
+    "NAME followed by a dot.",
     (
         *_folders("locks", "elections", "semaphores", "double-barriers"),
         *_named("barriers", "counters"),
@@ -212,14 +212,15 @@ LOCKS = Purpose(
 QUEUES = Purpose(
     "queues",
     "NAME",
-    "Permission to use the queues whose name is NAME or starts with `NAME.`.",
+    "Permission to use the queues whose name is NAME, or starts with NAME followed by a dot.",
     _folders("queues", "priority-queues"),
     _word,
 )
 TOPICS = Purpose(
     "topics",
     "NAME",
-    "Permission to publish and subscribe to the topics and channels whose name is NAME or starts with `NAME.`.",
+    "Permission to publish and subscribe to the topics and channels whose name is NAME, or starts with NAME followed "
+    "by a dot.",
     (*_folders("topics"), *_named("channels")),
     _word,
 )

@@ -110,8 +110,8 @@ class Subscriber(Struct, kw_only=True, gc=False):
     follows_all: Annotated[
         bool,
         Meta(
-            description="True if the subscriber watches many or all services at once, so it may not need this "
-            "particular service."
+            description="True if the subscriber watches many or all services at once. Such a subscriber does not "
+            "necessarily use this particular service."
         ),
     ]
     watches: Annotated[

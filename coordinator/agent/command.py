@@ -51,7 +51,10 @@ _SHOWN = {
     ),
     "http-port": ("PORT", "The port of the HTTP API. The default is 8500; -1 disables the API."),
     "dns-port": ("PORT", "The port of the DNS server. The default is 8600; -1 disables DNS."),
-    "enable-local-script-checks": ("[BOOL]", "Allow script checks in the configuration files."),
+    "enable-local-script-checks": (
+        "[BOOL]",
+        "Allow the agent's configuration files to define script checks, which run a command on the agent's host.",
+    ),
 }
 """The metavar and help text of flags that stand for Consul settings.
 

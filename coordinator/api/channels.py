@@ -87,7 +87,7 @@ class ChannelService:
     async def list(
         self, call: Call, request: channel_pb2.ChannelListRequest
     ) -> channel_pb2.ChannelListResponse:
-        """Lists the channels that have subscribers on any member of the cluster."""
+        """Lists the channels that have subscribers or recent messages on any member of the cluster."""
         pattern = request.pattern if request.HasField("pattern") else None
         found = await list_channels(self._node, pattern)
         return channel_pb2.ChannelListResponse(

@@ -23,7 +23,7 @@ class CheckSettings(Section):
     checks_per_instance_max: int = limit(
         16,
         "Maximum number of health checks of one instance. Further checks are not run and are reported as critical. "
-        "An instance definition with more than 32 checks is invalid.",
+        "Regardless of this setting, an instance definition with more than 32 checks is invalid.",
     )
     checks_concurrent_max: int = limit(
         256,

@@ -45,8 +45,8 @@ class Problem(msgspec.Struct, kw_only=True):
     details: Annotated[
         dict[str, str],
         Meta(
-            description="Further facts about the error, which depend on `reason`. The entry `applied` says "
-            "whether a write took effect."
+            description="Further facts about the error, which depend on `reason`. The entry `applied` is `yes` if a "
+            "write took effect, and `no` if it certainly did not."
         ),
     ] = {}
 

@@ -20,7 +20,12 @@ WAIT_S_MAX = 300
 
 Prefix = Annotated[bytes, Meta(description="Selects all keys that begin with this prefix.")]
 Key = Annotated[bytes, Meta(description="Selects only this key.")]
-Service = Annotated[str, Meta(description="Selects all keys of this service.")]
+Service = Annotated[
+    str,
+    Meta(
+        description="Selects all keys in which the service catalog stores the service with this name."
+    ),
+]
 AtRevision = Annotated[
     Revision, Meta(description="Read the state at this revision. 0 means the current revision.")
 ]

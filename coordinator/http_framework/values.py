@@ -24,7 +24,13 @@ Id = Annotated[
         description="A 64-bit id, written as a string because JavaScript would round such a large number.",
     ),
 ]
-TextKey = Annotated[str, Meta(description="The key, if it is UTF-8 text.")]
+TextKey = Annotated[
+    str,
+    Meta(
+        description="The key as text. For a key that is not UTF-8 text, the corresponding field ending in `_base64` "
+        "is used instead."
+    ),
+]
 Base64Key = Annotated[str, Meta(description="The key in base64, for a key that is not UTF-8 text.")]
 TextValue = Annotated[str, Meta(description="The value, if it is UTF-8 text.")]
 Base64Value = Annotated[

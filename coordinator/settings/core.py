@@ -45,7 +45,8 @@ class Limits(Section):
     )
     txn_ops_max: int = limit(
         128,
-        "Maximum number of operations and compares in a transaction, including its nested transactions.",
+        "Maximum total number of operations and conditions in a transaction, including its nested transactions. In "
+        "etcd's API, the limit applies separately to the conditions and to each of the two branches.",
     )
     txn_depth_max: int = limit(
         16, "Maximum nesting depth of a transaction. The limit can't be raised above its default."
@@ -57,8 +58,8 @@ class Limits(Section):
     )
     encodings_size_bytes_max: int = limit(
         8 * MIB,
-        "Maximum size of each of a node's two caches of encoded keys. One cache serves range requests, and the other "
-        "serves snapshots.",
+        "Maximum size of each of a node's two caches of keys and values that are already serialised for replies. One "
+        "cache serves range requests, and the other serves the initial snapshots of watches.",
         internal=True,
     )
     txn_reply_size_bytes_max: int = limit(
@@ -66,8 +67,8 @@ class Limits(Section):
     )
     etcd_reply_size_bytes_max: int = limit(
         48 * MIB,
-        "Maximum total size of the keys in a reply of etcd's API. If a range is larger, a request with a `limit` "
-        "gets a partial reply with `more` set, and a request without a `limit` is refused.",
+        "Maximum total size of the keys and values in a reply of etcd's API. If a range is larger, a request with a "
+        "`limit` gets a partial reply with `more` set, and a request without a `limit` is refused.",
     )
     watches_per_stream_max: int = limit(
         10_000, "Maximum number of watches on one stream.", capped_by=("watches_max",)
@@ -110,7 +111,8 @@ class Limits(Section):
     sequence_parents_max: int = limit(
         100_000,
         "Maximum number of parent keys that have a sequence counter, which numbers the sequential keys created below "
-        "them. Above half of this limit, the counters of parents without child keys are freed.",
+        "them. Once there are more such parents than half of this limit, the counters of parents without child keys "
+        "are freed.",
         internal=True,
     )
     bundle_size_bytes_max: int = limit(
@@ -149,13 +151,14 @@ class Limits(Section):
     )
     history_size_bytes_max: int = limit(
         256 * MIB,
-        "Maximum size of the history, including old versions of keys; older revisions are compacted.",
+        "Maximum size of the history, including old versions of keys. Above this size, the oldest revisions are "
+        "deleted (compacted).",
         capped_by=("state_size_bytes_max",),
     )
     archive_versions_min: int = limit(
         100,
         "Number of earlier versions of each configuration document and feature flag that are kept regardless of "
-        "their age.",
+        "their age. They can still be deleted to stay within `archive_size_bytes_max` or `state_size_bytes_max`.",
         least=0,
     )
     archive_size_bytes_max: int = limit(
@@ -227,9 +230,9 @@ class Limits(Section):
     )
     guard_share_percent: int = limit(
         50,
-        "If more than this percentage of a service's instances fail, self-preservation (the guard) keeps them listed "
-        "for a while. An instance counts as failed if its keep-alives are overdue, or if its session expired or its "
-        "host was lost during the last `guard_window_ms`.",
+        "If more than this percentage of a service's instances fail, the cluster keeps the failed instances listed "
+        "for a while. This is called self-preservation, or the guard. An instance counts as failed if its "
+        "keep-alives are overdue, or if its session expired or its host was lost during the last `guard_window_ms`.",
     )
     guard_instances_min: int = limit(
         4,
@@ -332,8 +335,9 @@ class Timing(Section):
     )
     archive_age_ms_min: int = timing(
         30 * 86_400_000,
-        "How long a version of a configuration document or feature flag is kept after it was replaced, regardless of "
-        "the number of newer versions.",
+        "The minimum time for which a version of a configuration document or feature flag is kept after it was "
+        "replaced, however many newer versions there are. Old versions are dropped sooner if together they exceed "
+        "`archive_size_bytes_max`, or if the cluster's data is near its size limit.",
         least=0,
     )
     digest_check_ms: int = timing(
@@ -363,7 +367,8 @@ class Timing(Section):
     guard_window_ms: int = timing(
         30_000,
         "Period over which a service's failed instances are counted. If more than `guard_share_percent` of its "
-        "instances fail within this period, self-preservation (the guard) keeps them listed for another such period. "
+        "instances fail within this period, self-preservation (the guard) keeps the failed instances listed for "
+        "another period of this length. This applies only to services with at least `guard_instances_min` instances. "
         "0 turns self-preservation off.",
         least=0,
     )
@@ -385,11 +390,10 @@ class Timing(Section):
     )
     client_stall_ms: int = timing(
         30_000,
-        "How long a client may go without reading once its unread data exceeds `connection_unread_bytes_max`. This "
-        "is also the time that a client has to send the request message of a unary call. Both timeouts apply only if "
-        "`grpc_host` is `front`. The setting also limits how long a client may take to read one part of etcd's "
-        "`RangeStream` or of a streamed HTTP response, such as an export or a watch. A client that pauses for longer "
-        "is cut off, even below `connection_unread_bytes_max`.",
+        "How long a node waits for a stalled client before it cuts the client off. A client has this long to read "
+        "each part of etcd's `RangeStream` or of a streamed HTTP response, such as an export or a watch, however "
+        "little data is unread. If `grpc_host` is `front`, a client also has this long to resume reading once its "
+        "unread data exceeds `connection_unread_bytes_max`, and to send the request message of a unary call.",
         internal=True,
     )
     drain_ms: int = timing(
@@ -511,9 +515,9 @@ class Settings(Section):
     )
     join: tuple[str, ...] = items(
         "host:port",
-        "Client addresses of a running cluster to which this node was added. Set this instead of `cluster`. Only "
-        "used while `data_dir` is empty. The addresses may begin with `http://`, or with `https://` if this node has "
-        "`tls_cert_file`.",
+        "Client addresses of the running cluster that this node should join. First add the node to that cluster with "
+        "`coordctl member add`. Set this instead of `cluster`. Only used while `data_dir` is empty. The addresses "
+        "may begin with `http://`, or with `https://` if this node has `tls_cert_file`.",
         lambda name, each: parse_address(name, without_schemes(each)[0]),
         JOIN_ADDRESSES_MAX,
     )
@@ -534,8 +538,8 @@ class Settings(Section):
     )
     hold_format: bool = switch(
         "After an upgrade, keep the data format of the previous release until `coordctl upgrade finalize`, so that "
-        "nodes can be downgraded. If no member has this setting, the format switches when the last member is "
-        "upgraded."
+        "nodes can be downgraded. If this setting is off on all members, the cluster switches to the new format as "
+        "soon as the last member is upgraded."
     )
     tls_cert_file: str = file(
         "Certificate or certificate chain that this node presents to clients, in PEM. If this and `tls_key_file` are "
@@ -566,13 +570,14 @@ class Settings(Section):
         "Also allow unencrypted connections between nodes, so that a running cluster can be migrated to TLS."
     )
     login_required: bool = switch(
-        "Until authentication is on, serve only clients on this machine. Also refuse requests to turn authentication "
-        "off."
+        "Until authentication is on, serve only clients that connect from the node's own machine. Also refuse "
+        "requests to turn authentication off."
     )
     auth_from_start: bool = switch(
         "Turn authentication on at startup, serve no client until it is on, and refuse requests to turn it off. A "
         "new cluster gets the user `root`, who logs in with a client certificate for that name. This setting "
-        "therefore requires `tls_client_ca_file`, and `grpc_host` must be `front`."
+        "therefore requires `tls_client_ca_file`. Also, `grpc_host` must be `front`, because only that gRPC server "
+        "identifies users by their certificates."
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "

@@ -9,8 +9,8 @@ from scripts.reference.markdown import table
 
 INTRODUCTIONS = {
     HONOURED: "These settings work as in Consul, except for the differences that the table lists.",
-    REFUSED: "The agent refuses to start if one of the following settings is set. A setting is accepted only if it is "
-    "off, is empty, or has a value that its row in the table allows.",
+    REFUSED: "The agent refuses to start if one of the following settings is set, unless the setting is off, is "
+    "empty, or has a value that its row in the table allows.",
     HARMLESS: "The following settings affect neither the agent's replies nor its security, so the agent ignores them. "
     "It lists them once in its log.",
 }

@@ -156,7 +156,10 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
     "DIR or are named by --application.",
 )
 @click.option(
-    "--all", "prune_all", is_flag=True, help="Extend --prune to all applications that you may read."
+    "--all",
+    "prune_all",
+    is_flag=True,
+    help="Apply --prune to all applications that you may read, even those that have no files in DIR.",
 )
 @click.option(
     "--application",
@@ -339,7 +342,8 @@ def _commit(
 @click.option(
     "--prune",
     is_flag=True,
-    help="Also delete the files whose documents don't exist in the cluster.",
+    help="Also delete the configuration files in DIR for which the cluster has no document. With --application, only "
+    "the files of the named applications are deleted.",
 )
 @click.option(
     "--application",

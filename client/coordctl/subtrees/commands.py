@@ -74,7 +74,7 @@ _to = click.option(
     type=arguments.key,
     shell_complete=completion.keys,
     metavar="PREFIX",
-    help="Rename the keys by replacing their source prefix with this prefix.",
+    help="Write the keys with this prefix in place of their original prefix. The keys in the source are not renamed.",
 )
 
 
@@ -270,10 +270,10 @@ def import_keys(
 ) -> None:
     """Imports the keys of an export or a backup, and overwrites existing keys. Use - as FILE for standard input.
 
-    The command also reads the output of `consul kv export` and `etcdctl get -w json`.
+    FILE may also contain the output of `consul kv export` or `etcdctl get -w json`.
 
-    Nothing is written unless the whole file can be read. Keys that can't be written with all their metadata are
-    reported, and the exit code is 1. If the import is interrupted, run it again.
+    Nothing is written unless the whole file can be read. Keys that can't be written with all their metadata are skipped
+    and reported, and the exit code is then 1. If the import is interrupted, run it again.
     """
     if prefix is None and (to is not None or delete):
         raise click.UsageError("--to and --delete need --prefix; '' stands for all keys")
@@ -330,8 +330,8 @@ def cp(
     """Copies a key, or all keys below FROM if both FROM and TO end with a slash. All keys are read at one revision.
 
     The copies keep their ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left
-    out. To restore keys to an earlier state, give --revision and use the same path as FROM and TO. If the command is
-    interrupted, run it again.
+    out. To restore keys to an earlier state, give --revision and --overwrite, and use one path for both FROM and TO. If
+    the command is interrupted, run it again.
     """
     if overwrite and skip_existing:
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
@@ -421,8 +421,9 @@ def diff(
 ) -> None:
     """Lists the keys that differ, marked with - (only in FROM), + (only in TO) or ~ (changed).
 
-    TO defaults to FROM. If both end with a slash, all keys below them are compared. Keys that belong to a session are
-    ignored. Exits with 1 if there are differences, and with 3 if neither side has keys.
+    TO defaults to FROM, for comparing the same keys in two revisions, files or clusters. If FROM and TO both end with a
+    slash, all keys below them are compared. Keys that belong to a session are ignored. Exits with 1 if there are
+    differences, and with 3 if neither side has keys.
     """
     selection, target = _selections(old, old if new is None else new)
     elsewhere = to_context is not None or to_endpoints is not None

@@ -43,7 +43,7 @@ class Barrier(io.LoopBound):
         return f"/barriers/{self._name}"
 
     async def create(self, *, session: Session | None = None) -> bool:
-        """Closes the barrier; returns False if it was closed already.
+        """Closes the barrier, so that `wait` blocks until it is opened. Returns False if it was closed already.
 
         With `session`, the barrier also opens when that session ends. So the barrier does not stay closed after the
         program that closed it has died.
@@ -58,9 +58,9 @@ class Barrier(io.LoopBound):
     async def wait(self, timeout_s: float | None = None) -> bool:
         """Waits until the barrier is open; raises DeadlineExceeded after `timeout_s` seconds.
 
-        With a timeout of 0, the barrier is checked once. The method always returns True, so that the call can be used
-        as a condition. Programs that are waiting when the barrier is opened get through even if it is closed again at
-        once. The wait continues when nodes fail.
+        With a timeout of 0, the barrier is checked once. The method returns True, so that the call can be used as a
+        condition. It never returns False, because a timeout raises an exception. Programs that are waiting when the
+        barrier is opened get through even if it is closed again at once. The wait continues when nodes fail.
         """
         deadline = Deadline(timeout_s)
         closed_at = 0
@@ -85,8 +85,9 @@ class Barrier(io.LoopBound):
 class DoubleBarrier(io.LoopBound):
     """A barrier that a number of programs enter together and leave together; made by `Client.double_barrier`.
 
-    Use it as a context manager, or call `enter` and `leave`. Each participant needs its own object, which has a session
-    from `enter` to `leave`. A round begins when `count` participants have entered, and ends when all of them have left.
+    Use it as a context manager, or call `enter` and `leave`. Each participant needs its own `DoubleBarrier` object,
+    which keeps a session open from `enter` until `leave`. A round begins when `count` participants have entered, and
+    ends when all of them have left.
     """
 
     def __init__(
@@ -140,7 +141,8 @@ class DoubleBarrier(io.LoopBound):
 
         A participant whose session ends while it waits no longer counts towards `count`. If `count` participants have
         already entered, a further participant waits until all of them have left. Raises DeadlineExceeded after
-        `timeout_s`; this participant then no longer counts. Raises SessionLost if this participant's session ended.
+        `timeout_s`; the caller then no longer counts towards `count`. Raises SessionLost if this participant's session
+        ended.
         """
         deadline = Deadline(timeout_s)
         if self._session is not None:
@@ -155,11 +157,11 @@ class DoubleBarrier(io.LoopBound):
                 )
 
     async def leave(self, timeout_s: float | None = None) -> None:
-        """Leaves, and waits until all participants that entered with this one have left, at most `timeout_s` seconds.
+        """Leaves the barrier, and waits until all participants that entered together with this one have left.
 
-        By default it waits without limit. A participant whose session has ended counts as having left. Raises
-        DeadlineExceeded after `timeout_s`. Even then this participant has left, and it may call `leave` again to
-        continue waiting.
+        The call waits at most `timeout_s` seconds, by default without limit. A participant whose session has ended
+        counts as having left. Raises DeadlineExceeded after `timeout_s`. Even then this participant has left, and it
+        may call `leave` again to continue waiting.
         """
         deadline = Deadline(timeout_s)
         if not self._round:

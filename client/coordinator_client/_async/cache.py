@@ -79,7 +79,10 @@ class Cache(LiveView[CacheChange]):
     # --- reads ----------------------------------------------------------------------------------
 
     def get(self, key: str | bytes) -> KeyValue | None:
-        """Returns a key, or None if it does not exist; raises InvalidArgument for a key without the prefix."""
+        """Returns a cached key with its value, or None if the key does not exist.
+
+        Raises InvalidArgument if `key` does not start with the cache's prefix.
+        """
         self._warn_unless_opened()
         with self._mutex:
             return self._keys.get(key)
@@ -94,8 +97,8 @@ class Cache(LiveView[CacheChange]):
     ) -> tuple[KeyValue, ...]:
         """Returns cached keys in ascending order; by default all of them.
 
-        With `prefix`, the call returns the keys that start with `key`. With `range_end`, it returns the keys in [key,
-        range_end).
+        With `prefix`, the call returns the keys that start with `key`. With `range_end`, it returns the keys from `key`
+        up to, but not including, `range_end`.
 
         All keys are as of one revision. `limit` is the largest number of keys to return; 0 means no limit. Raises
         InvalidArgument for a range that is not completely in the cache.

@@ -117,7 +117,7 @@ class Coordination(KeySpace):
 
         The returned object holds one permit at a time. Use it as a context manager, or call `acquire` and `release`.
 
-        All programs must use the same number of permits, 1 to 1,000,000.
+        `permits` must be from 1 to 1,000,000. All programs that use this semaphore must pass the same number.
         """
         rule = lock_rules.check_permits(permits)
         queue = self._queue(
@@ -154,9 +154,9 @@ class Coordination(KeySpace):
     ) -> model.PutResult:
         """Writes a key only if the given lock holder still has its lock; raises FenceStale otherwise.
 
-        `holder` is the holder's key, and `fence` is its fencing token. This method is for a program that works on
-        behalf of the lock's holder, and has received `Lock.key` and `Lock.fence` from the holder. The holder itself
-        uses `Lock.guarded_put`.
+        This method is for a program that works on behalf of the lock's holder. The holder gives that program its
+        `Lock.key` and its fencing token `Lock.fence`; pass them as `holder` and `fence`. The holder itself uses
+        `Lock.guarded_put`.
         """
         holds = Key(holder).create_revision == validation.whole(fence, "fence", at_least=1)
         operation = Put(key, value, session, prev=prev)

@@ -45,17 +45,17 @@ class Counter(io.LoopBound):
         return f"/counters/{self._name}"
 
     async def get(self, *, timeout_s: float | None = None) -> int:
-        """Returns the current number; raises InvalidArgument if the key contains something else."""
+        """Returns the counter's current value. Raises InvalidArgument if the counter's key does not hold an integer."""
         return self._note(await self._keys.get(self.key, timeout_s=timeout_s))
 
     async def add(self, n: int = 1, *, timeout_s: float | None = None) -> int:
-        """Adds `n`, which may be negative, and returns the sum.
+        """Adds `n`, which may be negative, and returns the counter's new value.
 
-        As long as all programs add only positive numbers, no two calls return the same sum.
+        As long as all programs add only positive numbers, no two calls return the same value.
 
         Takes at most `timeout_s` seconds, by default the client's timeout. Raises Unavailable if `n` was certainly not
         added, and OutcomeUnknown if `n` may have been added or may still be added. `n` is never added twice. Raises
-        InvalidArgument if the sum is out of range, or if the key does not contain a number.
+        InvalidArgument if the new value is out of range, or if the key does not contain a number.
         """
         check_step(n)
         timeout_s = self._timeout_s if timeout_s is None else validation.timeout(timeout_s)

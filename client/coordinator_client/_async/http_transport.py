@@ -41,11 +41,12 @@ def http_transport(
     of their main port. `hash_key` is the header whose value a ConsistentHash policy hashes.
 
     If an instance may already have processed a failed request, the request is retried only if it is idempotent, and at
-    most `retries` times. No retry begins after `retry_s` seconds.
+    most `retries` times. No retry begins later than `retry_s` seconds after the start of the request.
 
     `verify`, `http1`, `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each instance.
 
-    Requests carry the host of the URL in the header `Host`. Django answers 400 unless that host is in `ALLOWED_HOSTS`.
+    The header `Host` contains the host of the URL, not the instance's address. An instance that runs Django therefore
+    answers 400 unless the URL's host is in its `ALLOWED_HOSTS`.
 
     Raises InvalidArgument for an invalid argument, and ImportError if httpx is not installed. Close the httpx client
     before you close `view`.

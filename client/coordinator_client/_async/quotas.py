@@ -68,7 +68,7 @@ class Quotas(io.LoopBound):
         await self._connection.call(quotas.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
 
     async def quotas(self, *, timeout_s: float | None = None) -> tuple[api.Quota, ...]:
-        """Returns the user's own quota, and the quotas of the prefixes that the user may read.
+        """Returns the calling user's quota, and the quotas of the key prefixes that this user may read.
 
         A caller with the role root gets all quotas.
         """
@@ -81,7 +81,7 @@ class Quotas(io.LoopBound):
     async def usage(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> tuple[api.Usage, ...]:
-        """Returns the resources that the user occupies, such as keys, sessions and watches.
+        """Returns the calling user's usage of resources, such as keys, sessions and watches.
 
         If the caller has the role root, the result has an entry for every user, and the users who occupy the most space
         come first. `endpoint` is the member to ask; by default the member that the client is using.

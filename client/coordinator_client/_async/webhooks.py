@@ -73,7 +73,7 @@ class Webhooks(io.LoopBound):
         url: str | None = None,
         timeout_s: float | None = None,
     ) -> api.Webhook:
-        """Pauses a webhook, resumes it where it stopped, or gives it another URL. Raises NotFound."""
+        """Pauses a webhook, resumes it where it stopped, or changes its URL. Raises NotFound if it does not exist."""
         request = webhook_pb2.ChangeWebhookRequest(
             id=validation.text(id, "id"),
             url=None if url is None else validation.text(url, "url"),
@@ -86,7 +86,9 @@ class Webhooks(io.LoopBound):
         return webhooks.webhook_of(reply.webhook)
 
     async def test_webhook(self, id: str, *, timeout_s: float | None = None) -> api.WebhookDelivery:
-        """Sends one request of the type `test` to the webhook's URL, and returns the result. Raises NotFound.
+        """Makes the cluster send one test request to the webhook's URL, and returns the result.
+
+        In the request's body, `type` is `test`. Raises NotFound if there is no such webhook.
 
         The default timeout of this call is 10 seconds longer than the client's timeout.
         """
@@ -97,6 +99,6 @@ class Webhooks(io.LoopBound):
         return webhooks.delivery_of(reply.delivery)
 
     async def delete_webhook(self, id: str, *, timeout_s: float | None = None) -> None:
-        """Deletes a webhook. Raises NotFound."""
+        """Deletes a webhook. Raises NotFound if it does not exist."""
         request = webhook_pb2.DeleteWebhookRequest(id=validation.text(id, "id"))
         await self._connection.call(webhooks.DELETE, request, safe=False, timeout_s=timeout_s)

@@ -27,7 +27,10 @@ class CacheChange:
     kv: KeyValue | None
     """The current key and value; None if the key was deleted."""
     prev: KeyValue | None
-    """The key and value as last reported to the receiver of this change; None if the receiver did not know the key."""
+    """The previous key and value, as last reported to the code that gets this change.
+
+    It is None if the key is new to that code.
+    """
     revision: int
     """The revision of the cache after the change."""
     cause: Cause = Cause.UNSPECIFIED

@@ -143,7 +143,7 @@ class Target(Generic[_T]):
 
 
 class Key:
-    """One key, as the subject of a condition."""
+    """Builds a transaction's conditions on one key, such as `Key("/a").version == 1`."""
 
     def __init__(self, key: str | bytes) -> None:
         self.selector = selector(key)
@@ -155,7 +155,7 @@ class Key:
 
     @property
     def version(self) -> Target[int]:
-        """The number of writes since the key was created; 0 if the key does not exist."""
+        """The number of writes to the key, including the write that created it; 0 if the key does not exist."""
         return Target(self, "version")
 
     @property
@@ -174,11 +174,11 @@ class Key:
         return Target(self, "session")
 
     def exists(self) -> Compare:
-        """Returns the condition that the key exists, or for a prefix or span, that at least one key in it exists."""
+        """Returns the condition that the key exists. For a `Prefix` or `Span`, at least one key in it must exist."""
         return Compare(self, "exists", "==", True)
 
     def missing(self) -> Compare:
-        """Returns the condition that the key does not exist, or for a prefix or span, that no key in it exists."""
+        """Returns the condition that the key does not exist, or that a prefix or key range contains no keys."""
         return Compare(self, "exists", "==", False)
 
     def __eq__(self, other: object) -> bool:

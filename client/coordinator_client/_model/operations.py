@@ -53,7 +53,7 @@ def owner_id(session: Owner | int | None, name: str = "session", at_least: int =
 
 @dataclass(frozen=True)
 class Put:
-    """Writes a key. Returns a PutResult."""
+    """A transaction operation that writes a key. Its result is a PutResult."""
 
     key: str | bytes
     value: str | bytes = b""

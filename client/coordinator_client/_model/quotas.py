@@ -18,7 +18,7 @@ USAGE = method_of(pb.UsageRequest, pb.UsageResponse)
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """The limits of a prefix or of a user."""
+    """The resource limits of a key prefix or of a user, and how much of each limit is in use."""
 
     prefix: bytes
     """The prefix that the quota applies to; empty if it is the quota of a user."""

@@ -102,7 +102,7 @@ class MemberStatus:
     """The free space on the member's disk; None if unknown."""
     alarms: tuple[Alarm, ...] = ()
     endpoint: str = field(default="", compare=False)
-    """The endpoint that was called."""
+    """The address from which the client requested this status."""
     format: int | None = None
     """The version of the data format (of the state and the Raft log) in use; None if the member does not report it."""
     format_max: int | None = None
@@ -188,7 +188,7 @@ class Token:
 
     token: str = field(repr=False)
     ttl_s: float
-    """How many seconds the token is valid, unless the password is changed."""
+    """How many seconds the token is valid. Changing the user's password invalidates it earlier."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -165,7 +165,7 @@ class EventBatch:
     snapshot: bool = False
     """Whether this is a snapshot: `kvs` then has all matching keys as of `revision`, and replaces all earlier state."""
     kvs: tuple[KeyValue, ...] = ()
-    """The keys of a snapshot, in ascending order."""
+    """If `snapshot` is True, all watched keys with their values, in ascending order of the key."""
     progress: bool = False
     """Whether this is a progress mark: it has no events, and says that all events up to `revision` were returned."""
 
@@ -207,7 +207,7 @@ class DeleteResult:
     deleted: int
     revision: int
     prevs: tuple[KeyValue, ...] = ()
-    """The deleted keys and values, if requested."""
+    """The deleted keys and their values; empty unless you passed `prev=True`."""
 
     def __bool__(self) -> bool:
         return self.deleted > 0
@@ -238,7 +238,10 @@ class RangeResult:
 
     @property
     def last(self) -> bytes:
-        """The last key or entry of `children` that was returned, or empty. Pass it as `start_after` to continue."""
+        """The name that sorts last among the returned keys and `children`; empty if nothing was returned.
+
+        Pass it as `start_after` to read the next page.
+        """
         return max([kv.key for kv in self.kvs[-1:]] + list(self.children[-1:]), default=b"")
 
 

@@ -46,13 +46,13 @@ class Webhook:
     key: bytes | None
     service: str | None
     owner: str
-    """The user who owns the webhook. The webhook only delivers changes that this user may read."""
+    """The user who owns the webhook. It delivers only while this user may read all keys that it covers."""
     state: str
     """The webhook's state: `active`, `paused`, or `failing` while a failed request is being retried."""
     gone: bool
     """Whether the webhook is paused because its URL answered with HTTP status 410 (Gone)."""
     revision: int
-    """The revision up to which all changes are delivered. This number may be about a second out of date."""
+    """The revision up to which all changes have been delivered. This number may be about a second out of date."""
     behind: int
     """How many revisions the cluster is ahead of `revision`; 0 if no change is waiting to be delivered."""
     error: str

@@ -89,8 +89,8 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
     Call this function once, in the main thread. With asyncio, call it in the main coroutine, without `await`. The
     program keeps running during the drain, and a second SIGTERM cuts the drain short. After the drain, `SystemExit` is
     raised in the main thread; with asyncio, the task that called this function is cancelled. Either way, `finally`
-    clauses and `with` blocks run. If SIGTERM already had a handler, that handler is called instead, and has to end the
-    program. docs/guides/deploy-a-service.md is the guide.
+    clauses and `with` blocks run. If SIGTERM already had a handler, the drain still happens, but it ends with a call of
+    that handler, which has to end the program. For a guide, see docs/guides/deploy-a-service.md.
 
     Python runs signal handlers only while the main thread is awake, so an idle main thread must wake up about once a
     second. `threading.Event().wait()` without a timeout can miss the signal.

@@ -15,7 +15,7 @@ class Leader:
     """The leader of an election."""
 
     key: bytes
-    """The leader's key, which exists as long as it leads."""
+    """The key that represents the leader in the election. The key exists until the leadership ends."""
     value: bytes
     """The value that the leader proclaims (publishes), such as its address."""
     fence: int

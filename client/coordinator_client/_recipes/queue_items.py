@@ -35,7 +35,7 @@ class QueueItem:
     """An item of a queue."""
 
     id: str
-    """The id of the item, which gives its place in the queue. The queue never uses an id twice."""
+    """The id of the item, which determines its position in the queue. The queue never uses an id twice."""
     value: bytes
     priority: int | None = None
     """The priority of the item in a priority queue; None in a plain queue."""

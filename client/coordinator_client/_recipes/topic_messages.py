@@ -34,7 +34,7 @@ class TopicMessage:
     """A message of a topic."""
 
     id: str
-    """The number of the message in the topic. Later messages have greater numbers."""
+    """The message's sequence number in the topic, as zero-padded text. Later messages have greater numbers."""
     value: bytes
     revision: int
     """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`.

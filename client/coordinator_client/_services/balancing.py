@@ -208,7 +208,7 @@ class ZoneFirst:
     """
 
     def __init__(self, zone: str, then: Policy | None = None, *, at_least: int = 1) -> None:
-        """If the zone has fewer than `at_least` instances, the instances of all zones are used."""
+        """If fewer than `at_least` instances in `zone` can get a call, the instances of all zones are used."""
         self._zone = zone
         self._then = then or RoundRobin()
         self._at_least = validation.whole(at_least, "at_least", at_least=1)
@@ -240,7 +240,10 @@ class _Record:
 
 
 class Call:
-    """One call to an instance. As a context manager, it reports the result: an exception is a failure of the instance.
+    """One call to an instance.
+
+    As a context manager, it reports the call's result to the balancer. An exception that leaves the `with` block counts
+    as a failure of the instance.
 
     If the `with` block ends with an exception that does not derive from `Exception`, such as `CancelledError` or
     `KeyboardInterrupt`, the call counts as neither a success nor a failure.
@@ -301,10 +304,12 @@ class Balancer(forks.Checked):
     ) -> None:
         """`instances` is a function that returns all instances, such as `ServiceView.instances`.
 
-        The function passed as `instances` must return the same object as long as the instances don't change.
+        The function passed as `instances` must return the same sequence object as long as the instances don't change,
+        and a new object when they do: the balancer detects changes by comparing with `is`.
 
-        If `tag` or `zone` is given, only instances with that tag or in that zone are used. With `ejection=None`, no
-        instance is ever ejected. A policy must not be used by several balancers.
+        If `tag` or `zone` is given, only instances with that tag or in that zone are used. With `ejection=None`, the
+        balancer never ejects (temporarily stops using) an instance whose calls fail. Each balancer needs its own
+        `policy` object.
         """
         self._instances = instances
         self._policy = policy or RoundRobin()

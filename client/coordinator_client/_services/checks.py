@@ -39,7 +39,7 @@ class Check:
     DURATIONS: ClassVar[tuple[str, ...]] = ("deregister_critical_after",)
 
     deregister_critical_after: float | None = None
-    """How long the check may be critical before the instance is removed. None means that it is never removed."""
+    """Seconds that the check may stay critical before the instance is removed. With None, it may stay so forever."""
     if TYPE_CHECKING:
         deregister_critical_after_s: float | None = None
 
@@ -130,7 +130,11 @@ class HttpCheck(_ActiveCheck):
     body_contains: str = ""
     """A text that the body must contain. The cluster only reads the start of a long body."""
     tls_verify: bool = True
-    """Whether the certificate of an `https` address must be valid. Nodes trust the CAs in `SSL_CERT_FILE`."""
+    """Whether the certificate of an `https` address must be valid.
+
+    A node trusts its system's CAs by default. To use another CA file, set the node's environment variable
+    `SSL_CERT_FILE`.
+    """
 
 
 @with_unit_names

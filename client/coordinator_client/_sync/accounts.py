@@ -75,12 +75,15 @@ class Accounts(io.LoopBound):
         self._change(calls.ADD_USER, request)
 
     def delete_user(self, name: str) -> None:
-        """Deletes a user. Raises NotFound."""
+        """Deletes a user. Raises NotFound if the user does not exist."""
         request = auth_pb2.DeleteUserRequest(name=validation.text(name, "name"))
         self._change(calls.DELETE_USER, request)
 
     def change_password(self, name: str, password: str) -> None:
-        """Replaces the password of a user, whose programs then have to log in again. Raises NotFound."""
+        """Replaces the password of a user, whose programs then have to log in again.
+
+        Raises NotFound if the user does not exist.
+        """
         request = auth_pb2.ChangePasswordRequest(
             name=validation.text(name, "name"), password=_password(password)
         )
@@ -92,7 +95,7 @@ class Accounts(io.LoopBound):
             login.change_password(password)
 
     def get_user(self, name: str) -> model.User:
-        """Returns a user. Raises NotFound."""
+        """Returns a user with the names of its roles. Raises NotFound if the user does not exist."""
         request = auth_pb2.GetUserRequest(name=validation.text(name, "name"))
         reply = self._connection.call(calls.GET_USER, request, safe=True)
         return model.User(name, tuple(reply.roles), reply.has_password)
@@ -131,7 +134,9 @@ class Accounts(io.LoopBound):
     def create_api_token(
         self, user: str, *, description: str = "", secret: str | None = None
     ) -> model.ApiToken:
-        """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
+        """Creates a long-lived token that acts as `user`, for programs that can't log in.
+
+        Raises NotFound if the user does not exist, and AlreadyExists if another token has the same secret.
 
         By default, the token gets a random secret. To keep using a secret that your programs already send, pass it as
         `secret`.
@@ -145,7 +150,7 @@ class Accounts(io.LoopBound):
         return calls.api_token(reply.token, reply.secret)
 
     def revoke_api_token(self, id: str) -> None:
-        """Revokes an API token. Raises NotFound."""
+        """Revokes an API token. Raises NotFound if no token has this id."""
         request = auth_pb2.RevokeTokenRequest(id=validation.text(id, "id"))
         self._change(calls.REVOKE_TOKEN, request)
 
@@ -162,12 +167,12 @@ class Accounts(io.LoopBound):
     # --- roles ----------------------------------------------------------------------------------
 
     def add_role(self, name: str) -> None:
-        """Adds a role without permissions. Raises AlreadyExists."""
+        """Adds a role that has no permissions yet. Raises AlreadyExists if a role with this name exists."""
         request = auth_pb2.AddRoleRequest(name=validation.text(name, "name"))
         self._change(calls.ADD_ROLE, request)
 
     def delete_role(self, name: str) -> None:
-        """Deletes a role, and revokes it from all users. Raises NotFound."""
+        """Deletes a role, and revokes it from all users. Raises NotFound if the role does not exist."""
         request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
         self._change(calls.DELETE_ROLE, request)
 
@@ -210,7 +215,10 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> None:
-        """Revokes the permission that a role was granted for exactly this key, prefix or range. Raises NotFound."""
+        """Revokes the permission that a role was granted for exactly this key, prefix or range.
+
+        Raises NotFound if the role does not exist or has no such permission.
+        """
         request = auth_pb2.RevokePermissionRequest(
             role=validation.text(role, "role"),
             selector=selector(key, prefix=prefix, range_end=range_end),

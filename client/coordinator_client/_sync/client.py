@@ -69,8 +69,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     """A client of one cluster; made by `connect`.
 
     Use it as a context manager, or call `close`. The client uses one endpoint as long as that endpoint works, and then
-    moves to the next one. While the client makes many calls, it sends them to the leader, if the leader is one of its
-    endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s` given to `connect`.
+    moves to the next one. While its rate of calls is high, the client sends them directly to the cluster's leader, if
+    the leader is one of its endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s`
+    given to `connect`.
 
     If the answer to a write is lost, the client sends the write again. Each write has a sequence number, so the cluster
     recognises the retry and applies the write only once. The client opens an internal session for these numbers at its
@@ -176,15 +177,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_lost: Callable[[Session], object] | None = None,
         disconnect_grace: float | None = FORMER,
     ) -> Session:
-        """Returns a session: a context manager that opens it, keeps it alive and closes it.
+        """Returns a session. Use it in a `with` block, which opens the session, keeps it alive and closes it.
 
         `ttl_s` is how many seconds the session lives without a keep-alive. `id` is a session id of your choice.
         `disconnect_grace_s` is how many seconds the session lives after its connection broke. `on_lost` is called once,
         in the background, if the session ends without `close`.
 
-        Don't use the same `id` in two clients. Otherwise one client's session may end, and the second client may open a
-        session with that id before the first client's next keep-alive. The first client then does not notice that its
-        own session has ended.
+        Don't use the same `id` in two clients. If the first client's session ends, the second client could open a
+        session with that id before the first client's next keep-alive. That keep-alive would succeed, so the first
+        client would not notice that its own session has ended.
         """
         request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
@@ -212,7 +213,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return calls.session_record(reply.session, reply.keys)
 
     def close_session(self, id: int) -> int:
-        """Closes any session, given its id; returns how many keys were deleted with it. Raises SessionNotFound."""
+        """Closes the session with this id, even if another client opened it.
+
+        Returns how many keys were deleted with the session. Raises SessionNotFound.
+        """
         request = session_pb2.SessionCloseRequest(id=owner_id(id, "id", LEASE_ID_MIN))
         reply = self._writes.call(calls.SESSION_CLOSE, request)
         return reply.deleted
@@ -250,9 +254,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         `ttl_s` seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because
         the program died. If `disconnect_grace_s` is None, only the TTL applies.
 
-        `drain_s` is how many seconds the instance is `draining` before it is deregistered. `protocols` gives the
-        protocol of each entry of `ports` that is not TCP, by the name of the port. `checks` holds the health checks by
-        name (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
+        When the registration is closed, the instance is listed as `draining` for `drain_s` seconds, and then
+        deregistered. `protocols` gives the protocol of each entry of `ports` that is not TCP, by the name of the port.
+        `checks` holds the health checks by name (docs/guides/health.md). docs/reference/keys.md describes the other
+        arguments.
 
         `wait_s` lets a program start while no node can be reached, or while the cluster refuses the instance because
         storage is full or a quota is used up. After `wait_s` seconds, the `with` block is entered anyway, and the
@@ -323,8 +328,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         view falls back to instances whose sessions ended at the same time as many others (`Instance.spare`). So many
         sessions ending at once suggests a network failure, so these instances may still work. `tag` and `zone` limit
         the view to instances with that tag or in that zone. If `proxies` is False, the view shows the instances
-        themselves, even if the service publishes proxies in their place. `on_error` is called in the background with
-        the error when the view can't be kept up to date; see the view's `error`.
+        themselves, even if the service is set up so that clients get the addresses of its proxies instead. `on_error`
+        is called in the background with the error when the view can't be kept up to date; see the view's `error`.
 
         `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
@@ -384,7 +389,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
     ) -> tuple[api.Instance, ...]:
-        """Returns the current instances of a service in order of registration. See `discover` for `proxies`."""
+        """Returns the current instances of a service in order of registration.
+
+        If the service publishes proxies, such as load balancers, the call returns these instead. Pass `proxies=False`
+        to get the instances themselves.
+        """
         prefix = layout.service_prefix(service)
         kvs = []
         for kv in self.range_all(prefix, prefix=True, local=local):
@@ -426,10 +435,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
 
     def services(self, *, local: bool = False) -> tuple[str, ...]:
-        """Returns the names of all services for which the cluster stores any key, in ascending order.
+        """Returns the names of all services, in ascending order.
 
-        A user who may not read the whole service registry gets only the services that this user may discover. A service
-        is then listed only if it has an instance or a proxy.
+        A service is listed if any key exists below `/services/NAME/`, even if the service has no instances.
+
+        A user who may not read the whole service registry gets only the services that this user may discover. For such
+        a user, a service is listed only if it has an instance or a proxy.
         """
         try:
             found = self.children(layout.ROOT, local=local)
@@ -456,13 +467,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> api.Flags:
-        """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
+        """Returns a `Flags` object, which evaluates feature flags.
+
+        Use the object as a context manager. It keeps its copy of the flags up to date in the background.
 
         The returned object contains only the flags whose keys the client's user has permission to read.
 
         `on_change` is called in the background with the names of the flags that have changed. `on_stale` is called with
-        True when no node sends changes any more, and with False when a node sends them again. `on_error` is called with
-        the error when the flags can't be kept up to date; see `Flags.error`.
+        True when the client can no longer receive updates from any node, and with False when it can again. `on_error`
+        is called with the error when the flags can't be kept up to date; see `Flags.error`.
 
         `keep_in` is a file in which the flags are stored, so that the program can later start even if no node can be
         reached. `keep_in` and `keep_wait_s` work as for `discover`.
@@ -481,7 +494,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
-        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for a wrong definition.
+        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for an invalid definition.
 
         A rollout gives one of the flag's values to a percentage of users, and scheduled steps can raise that percentage
         later. If the new definition lowers the percentage but still contains the steps that were scheduled before, the
@@ -496,7 +509,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return put_flag(self, name, definition)
 
     def switch_flag(self, name: str, on: bool, *, variant: str | None = None) -> model.PutResult:
-        """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
+        """Switches a feature flag on or off (docs/guides/switch-a-feature.md).
+
+        Raises NotFound if there is no such flag. Raises InvalidArgument if an argument is invalid, or if the flag can't
+        be switched, for example because none of its values stands for "off".
 
         A variant is one of a flag's named values. While the flag is off, all users get the variant that stands for
         "off", whatever default a program passes to `Flags.get`. Switching off also cancels the scheduled increases of
@@ -545,7 +561,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return api.Subscription(self._connection, names, matching)
 
     def channels(self, pattern: str | bytes | None = None) -> tuple[api.ChannelInfo, ...]:
-        """Returns the channels that are in use, in ascending order. With `pattern`, returns only matching channels."""
+        """Returns the channels that have subscribers or recent messages, sorted by name.
+
+        With `pattern`, returns only matching channels.
+        """
         wanted = None if pattern is None else validation.to_bytes(pattern, "pattern")
         request = channel_pb2.ChannelListRequest(pattern=wanted)
         reply = self._connection.call(calls.CHANNEL_LIST, request, safe=True)
@@ -617,7 +636,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_change: Callable[[api.CacheChange], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
     ) -> api.Cache:
-        """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
+        """Returns a local copy of all keys that start with `prefix`, which is kept up to date in the background.
+
+        Use the returned object as a context manager.
 
         `on_change` is called in the background with every change after the cache was first filled. `on_error` is called
         with the error when the cache can't be kept up to date; see `Cache.error`.
@@ -671,8 +692,8 @@ def connect(
     `transport` selects the gRPC implementation: "http2" is the client's own implementation, which takes less CPU time,
     and "grpcio" is Google's library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
-    Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file of `tls` can't be used, or a
-    user has no password.
+    Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file named in `tls` can't be used,
+    or a user name is given, but the client has neither a password nor a stored login token for it.
     """
     ttl_s = validation.timeout(request_ttl_s, "request_ttl_s")
     window = validation.whole(request_window, "request_window", at_least=1)

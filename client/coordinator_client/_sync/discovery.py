@@ -182,7 +182,10 @@ class ServiceView(LiveView[Change]):
             return reader
 
     def wait_for(self, n: int, timeout_s: float | None = None) -> tuple[Instance, ...]:
-        """Waits until there are at least `n` instances, and returns all instances; raises DeadlineExceeded."""
+        """Waits until there are at least `n` instances, and returns all instances.
+
+        Raises DeadlineExceeded if there are still fewer after `timeout_s` seconds.
+        """
         deadline = Deadline(timeout_s)
         validation.whole(n, "n")
         changes = self.changes()
@@ -211,9 +214,9 @@ class ServiceView(LiveView[Change]):
 
 
 class ServicesView(LiveView[Change]):
-    """The instances of all services with a prefix, updated in the background; made by `Client.discover_all`.
+    """The instances of all services whose names start with a prefix; made by `Client.discover_all`.
 
-    Use it as a context manager, like a `ServiceView`.
+    The view is updated in the background. Use it as a context manager, like a `ServiceView`.
     """
 
     def __init__(

@@ -62,8 +62,8 @@ class Flags(LiveView[str]):
     """All feature flags, updated in the background and evaluated in this program; made by `Client.flags`.
 
     Use it as a context manager. When the block is entered, all flags are loaded. While no node can be reached, the
-    flags keep their last known definitions, and `stale` is True. An evaluation only uses memory, and never raises an
-    error.
+    flags keep their last known definitions, and `stale` is True. Evaluating a flag needs no network request, and never
+    raises an error.
     """
 
     def __init__(
@@ -112,7 +112,8 @@ class Flags(LiveView[str]):
 
         `default` is the value to return if the flag does not exist, is disabled, or has a different type than
         `default`. `user` identifies the user, so that a rollout always gives that user the same value; a number or UUID
-        counts as the same user as its text form. `attributes` are the attributes that the rules of the flag test.
+        is converted to text, so `42` and `"42"` are the same user. `attributes` are the attributes that the rules of
+        the flag test.
 
         If `user` has a type that can't serve as an id, such as a dictionary or an OpenFeature context, the flag is
         evaluated as if no `user` was given. A warning is then logged, once for each flag.
@@ -188,9 +189,12 @@ class Flags(LiveView[str]):
     # --- updates --------------------------------------------------------------------------------
 
     def open(self) -> Self:
-        """Waits until all flags are loaded, and returns this object; raises Unavailable, DeadlineExceeded, …
+        """Waits until all flags are loaded, and returns this object.
 
-        If no node can be reached and there is a file (`keep_in`), the flags are loaded from that file, and are `stale`.
+        If the flags can't be loaded, the call raises an error such as Unavailable or DeadlineExceeded.
+
+        If no node can be reached and the file given as `keep_in` holds saved flags, the flags are loaded from that
+        file. The attribute `stale` is then True.
         """
         if self._worker is not None or self._closed.is_set():
             raise errors.Closed("flags can be opened only once: call Client.flags again")
@@ -301,7 +305,7 @@ class Flags(LiveView[str]):
         self._progress.wake_all()
 
     def changes(self) -> FlagChanges:
-        """Returns a new iterator over the names of flags, one for each flag that changes from now on."""
+        """Returns a new iterator that yields the name of each flag that changes from now on."""
         with self._mutex:
             reader = FlagChanges(self, FlagNames())
             self._readers.add(reader)

@@ -54,11 +54,12 @@ class KeySpace(io.LoopBound):
         min_revision: int = 0,
         timeout_s: float | None = None,
     ) -> model.KeyValue | None:
-        """Returns a key, or None if it does not exist.
+        """Returns a key with its value and metadata, or None if the key does not exist.
 
         With `revision`, the call returns the key as it was at that revision. With `local`, the node that gets the call
         answers from its own copy of the data, which may be outdated. With `min_revision`, the node waits until it has
-        applied that revision. Raises Compacted or FutureRevision.
+        applied that revision. Raises Compacted if the history no longer has `revision`, and FutureRevision if
+        `revision` does not exist yet.
         """
         # This does not call `range`, whose code for paging and retries would cost as much time as the rest of the call.
         request = kv_pb2.RangeRequest(
@@ -305,8 +306,8 @@ class KeySpace(io.LoopBound):
     ) -> model.DeleteResult:
         """Deletes one key or many keys, in one revision.
 
-        With `prefix`, the call deletes all keys that start with `key`. With `range_end`, it deletes the keys in [key,
-        range_end).
+        With `prefix`, the call deletes all keys that start with `key`. With `range_end`, it deletes the keys from `key`
+        up to, but not including, `range_end`.
 
         The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. With
         `in_parts`, there is no such limit: the keys are deleted in ascending order, a few thousand per request. Other
@@ -385,7 +386,7 @@ class KeySpace(io.LoopBound):
         return Txn(self._connection, self._writes)
 
     def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
-        """Deletes the history up to a revision: older revisions can no longer be read or watched."""
+        """Deletes the history before `revision`: older revisions can no longer be read or watched."""
         request = kv_pb2.CompactRequest(revision=validation.whole(revision, "revision"))
         self._writes.call(calls.COMPACT, request, timeout_s)
 

@@ -202,7 +202,7 @@ class LiveView(Opening, Generic[Item]):
         self._worker = io.Worker(self._follow, self._worker_name)
 
     def close(self) -> None:
-        """Ends the updates, and every iteration over changes; reads keep returning the last known state."""
+        """Stops receiving updates, and ends all iterators over changes. Reads keep returning the last known state."""
         if not self._closed.is_set():
             cleanup_of(self._watch).run(self._shut_down)
 

@@ -91,8 +91,8 @@ class ItemQueue(io.LoopBound):
 
         `Claim.done` removes the item from the queue. If the session ends before that, the item is available again, at
         its old place. So each item is processed at least once, and it is only processed again if the program that
-        worked on it died or lost its session. The call waits for an item as `take` does. Raises DeadlineExceeded or
-        SessionLost.
+        worked on it released the claim, died or lost its session. The call waits for an item as `take` does. Raises
+        DeadlineExceeded or SessionLost.
         """
         if not isinstance(session, Session):
             raise errors.InvalidArgument(f"session is {validation.shown(session)}, not a session")
@@ -270,7 +270,7 @@ class Queue(ItemQueue):
 
 
 class PriorityQueue(ItemQueue):
-    """A queue with priorities, in which the item with the lowest number comes first.
+    """A queue in which the item with the lowest `priority` value is taken first.
 
     Made by `Client.priority_queue`. Items with equal priorities are taken in the order in which they were put. In all
     other respects it works like `Queue`. The keys are below /priority-queues/<name>/.
@@ -294,8 +294,8 @@ class PriorityQueue(ItemQueue):
 class Claim(io.LoopBound):
     """An item that is reserved for one program; made by `Queue.claim`.
 
-    Use it as a context manager: the end of the block calls `done`, or `release` after an exception. The claim lasts as
-    long as its session, so check `session.lost` before a step that must not be done twice.
+    Use it as a context manager: the end of the block calls `done`, or `release` after an exception. If the claim's
+    session ends, another program can claim the item. So check `session.lost` before a step that must not be done twice.
 
     If `done` or `release` is interrupted or reaches no node, the client goes on trying in the background.
     """
@@ -384,7 +384,10 @@ class Claim(io.LoopBound):
         self._ended = True
 
     def release(self) -> None:
-        """Makes the item available again at once, at its old place. Raises Closed if the claim has already ended."""
+        """Makes the item available again at once, at its old position in the queue.
+
+        Raises Closed if the claim has already ended.
+        """
         self._check()
         self._end(self._mine().then(Delete(self._claim_key)))
         self._ended = True

@@ -112,22 +112,23 @@ class _Past(NamedTuple):
 class Registration(Opening):
     """An instance of a service, registered under its own session; made by `Client.register`.
 
-    Use it as a context manager: the instance is registered at the start of the block and deregistered at the end. With
-    a `drain_s`, the instance is first `draining` for that many seconds. If an `Exception` ends the block, the instance
-    is `critical` instead of `draining`, so that it counts as failed.
+    Use it as a context manager: the instance is registered at the start of the block and deregistered at the end. If
+    `drain_s` was passed to `Client.register`, the instance is in the state `draining` for that many seconds before it
+    is deregistered. If an `Exception` ends the block, the instance is `critical` instead of `draining`, so that it
+    counts as failed.
 
     A new registration replaces an existing registration with the same id, so that a program can be restarted. If the
     older program keeps running, it waits until the newer program's registration has ended, and then registers its own
     instance again. An instance is also registered again, with its previous state, after its session has ended or its
     key was deleted. If an operator deregistered the instance, it stays removed. If a health check removed the instance,
-    it stays removed as long as its session lives.
+    it stays removed until the registration's session ends.
 
     If no node can be reached for longer than the TTL, the client assumes that the registration's session has expired.
     The cluster may still have that session, for example after an outage of the whole cluster. The registration then
     resumes the session, and programs that watch the service see no change.
 
     After an outage longer than the TTL, a registration normally resumes its old session if the cluster still has it.
-    However, it opens a new session if the program has obtained the old session from the property `session`. Such a
+    However, it opens a new session if the program has accessed the old session through the property `session`. Such a
     program may have attached other keys to the old session, such as locks, and expects them to be deleted after the
     TTL.
     """
@@ -289,7 +290,7 @@ class Registration(Opening):
         return self._registered.wait(timeout_s)
 
     def open(self) -> Self:
-        """Registers the instance and returns the registration; raises Unavailable, LimitExceeded, …
+        """Registers the instance and returns the registration. May raise errors such as Unavailable or LimitExceeded.
 
         If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached, when the
         cluster's storage is full, or when a quota is used up. The instance is then registered in the background as soon
@@ -392,11 +393,11 @@ class Registration(Opening):
             session.lost.wait(drain_s)
 
     def set_state(self, status: str, note: str = "") -> None:
-        """Writes the instance's state: a status from docs/reference/keys.md, such as `draining`, and a note.
+        """Sets the instance's status, such as `draining`, with a note. docs/reference/keys.md lists the statuses.
 
         Raises SessionLost while the instance is not registered, and Unavailable or DeadlineExceeded if no node answers.
-        After these errors, the state is written in the background as soon as possible, unless an operator has set the
-        instance to `draining` or `maintenance`.
+        Even if the call raises one of these errors, the state is written in the background as soon as possible, unless
+        an operator has set the instance to `draining` or `maintenance`.
 
         Once `close` or `drain_on_sigterm` has begun to drain the instance, this method no longer changes its state. It
         does nothing after `drain_on_sigterm` has deregistered the instance.

@@ -52,7 +52,7 @@ class NodeError(Exception):
 
 
 class Node:
-    """One node; made by `Nodes`."""
+    """One node of a test cluster. `Nodes` creates these objects."""
 
     def __init__(self, name: str, folder: Path, client: str, peer: str) -> None:
         self.name = name

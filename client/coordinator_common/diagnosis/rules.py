@@ -42,7 +42,7 @@ SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
 
 
 class Finding(Struct, frozen=True, kw_only=True):
-    """A problem that a check has found in the cluster, with advice on how to solve it."""
+    """A problem that a diagnostic check has found in the cluster, with advice on how to solve it."""
 
     check: str
     severity: Severity

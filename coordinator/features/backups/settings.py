@@ -24,7 +24,11 @@ class BackupSettings(Section):
     backup_interval_ms: int = timing(
         3_600_000, "How often a node with `backup_dir` takes a backup.", least=1_000
     )
-    backup_files_min: int = limit(24, "How many of its newest backups a node keeps.")
+    backup_files_min: int = limit(
+        24,
+        "How many of its newest backups a node keeps. It deletes older ones, except those that `backup_days_min` "
+        "keeps.",
+    )
     backup_days_min: int = limit(
         7,
         "For how many days a node keeps the first backup of each day (in UTC), in addition to its newest backups.",

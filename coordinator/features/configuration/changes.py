@@ -46,7 +46,11 @@ from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_ne
 CHANGES_MAX = 1000
 
 DocumentKey = Annotated[
-    str, Meta(description="The key of the configuration document that the request applies to.")
+    str,
+    Meta(
+        description="Limits the request to the configuration document with this key. By default, the request "
+        "applies to the application's whole configuration."
+    ),
 ]
 
 
@@ -93,7 +97,7 @@ class Change(Struct, kw_only=True):
 class Changes(Struct, kw_only=True):
     """The retained changes of an application's configuration, newest first.
 
-    The list may be shorter than `limit` if the changes affect many keys.
+    If the changes affect many keys, the list may be shorter than `limit` even though older changes exist.
     """
 
     changes: list[Change]
@@ -298,7 +302,7 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class RolloutReply(Struct, kw_only=True):
-    """The state of a rollout."""
+    """The state of a rollout, which gives a new version of a configuration document to some programs first."""
 
     revision: int
     key: str

@@ -39,7 +39,7 @@ ApplicationName = Annotated[str, Meta(min_length=1, description="The name of the
 
 
 class Application(Struct, kw_only=True):
-    """An application with configuration."""
+    """A summary of the configuration that is stored for one application."""
 
     name: str
     profiles: list[str]
@@ -111,7 +111,8 @@ class NextReply(Struct, kw_only=True):
     percent: Annotated[
         float,
         Meta(
-            description="The percentage of running programs that get the document's next version."
+            description="The percentage of running programs that get the version of the document that is being "
+            "rolled out."
         ),
     ]
     labels: Annotated[
@@ -138,7 +139,8 @@ class Document(Struct, kw_only=True):
         Annotated[
             str,
             Meta(
-                description="The name of the property, if the key holds a single value instead of a document."
+                description="If the key holds the value of a single configuration property instead of a document, "
+                "this is the name of that property."
             ),
         ]
         | UnsetType
@@ -170,7 +172,7 @@ class Documents(Struct, kw_only=True):
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
     """Returns an application's configuration documents, leaving out those that the caller may not read.
 
-    Properties that are stored in keys of their own are included.
+    The reply also includes keys that hold a single property instead of a whole document.
 
     To change a document, write its key.
     """
@@ -246,7 +248,10 @@ class MergedQuery(Struct, kw_only=True):
     ] = NO_PLATFORM
     next: Annotated[
         bool,
-        Meta(description="Use the next version of each document that has a rollout in progress."),
+        Meta(
+            description="For each document with a rollout in progress, use the version that is being rolled out "
+            "instead of the current version."
+        ),
     ] = False
     placeholders: Annotated[
         bool, Meta(description="Leave placeholders such as `${port}` as they are.")
@@ -266,8 +271,8 @@ class Merged(Struct, kw_only=True):
     revision: Annotated[
         int,
         Meta(
-            description="The revision of the most recently written configuration key. That key may belong to the "
-            "application, or be shared by all applications."
+            description="The revision of the most recently written key among the application's own configuration "
+            "keys and those that all applications share."
         ),
     ]
     sources: Annotated[

@@ -63,8 +63,8 @@ class RunningProgram(Struct, kw_only=True):
             str,
             Meta(
                 description="When the program last reported which configuration it has loaded. For a Spring program, "
-                "this is when the cluster recorded the result of last asking the program to reload its "
-                "configuration."
+                "this is when the cluster recorded the result of the latest reload request that it sent to the "
+                "program."
             ),
         ]
         | UnsetType

@@ -25,7 +25,13 @@ class DeadService(Struct, kw_only=True):
         Fault,
         Meta(description="The cause of the most recent failure among the service's instances."),
     ]
-    failed: Annotated[int, Meta(description="The number of instances that failed.")]
+    failed: Annotated[
+        int,
+        Meta(
+            description="The number of instances that failed in the service's last series of instance removals. A "
+            "series normally ends after 2 minutes without a removal."
+        ),
+    ]
     may_dismiss: Annotated[
         bool,
         Meta(

@@ -31,13 +31,15 @@ class DeadServiceMetrics(Collector):
         yield self._gauge(
             "coordinator_service_dead",
             "1 for each `service` that has lost all its instances through failures. If authentication is on and "
-            "`metrics_name_services` is off, one series with the label `(hidden)` counts these services instead.",
+            "`metrics_name_services` is off, there is only one series: its label `service` is `(hidden)`, and its "
+            "value is the number of such services.",
             self._system.catalog.dead(),
         )
         yield self._gauge(
             "coordinator_service_down",
             "1 for each `service` that has critical instances and no healthy instance. If authentication is on and "
-            "`metrics_name_services` is off, one series with the label `(hidden)` counts these services instead.",
+            "`metrics_name_services` is off, there is only one series: its label `service` is `(hidden)`, and its "
+            "value is the number of such services.",
             self._system.catalog.down(),
         )
 

@@ -121,8 +121,8 @@ class FlagChange(FlagPath, kw_only=True):
     resume: Annotated[
         bool,
         Meta(
-            description="Resume a rollout's stopped schedule. Steps that would not raise the rollout's percentage "
-            "are skipped."
+            description="Resume the scheduled increases of the flag's rollout percentage after they were stopped. "
+            "Scheduled steps that would not raise the percentage are skipped."
         ),
     ] = False
 
@@ -210,7 +210,8 @@ class FlagSummary(Struct, kw_only=True):
             str,
             Meta(
                 description="When the flag was last evaluated, accurate to about an hour. The field is missing if no "
-                "evaluation was reported. Programs that may not write below `/flags-evaluated/` report none."
+                "evaluation was reported. A program reports its evaluations only if it has the right to write keys "
+                "below `/flags-evaluated/`."
             ),
         ]
         | UnsetType
@@ -466,7 +467,7 @@ class FlagApi:
         return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
 
     async def explain_flag(self, call: HttpCall, query: FlagPath, body: Context) -> Explanation:
-        """Returns the value of a flag for a user, with the reason.
+        """Returns the value that a flag has for an end user, and the reason why the user gets that value.
 
         The request does not change the time at which the flag was last evaluated.
         """
@@ -541,8 +542,8 @@ class FlagApi:
         """Changes fields of a flag's definition. The body is a JSON Merge Patch (RFC 7396), so null removes a field.
 
         `{"state": "DISABLED"}` makes every program use the default in its own code. Lowering `rollout.percent`, or
-        setting it to 0, removes the scheduled steps. A flag that is switched off stays off. A change of its `targeting`
-        takes effect once the flag is switched on.
+        setting it to 0, cancels the rollout's scheduled steps. If the flag is switched off, it stays off, and a change
+        of its `targeting` takes effect once the flag is switched on.
         """
         try:
             definitions.check_size(body)
@@ -560,7 +561,8 @@ class FlagApi:
     async def switch_on(self, call: HttpCall, query: FlagPath) -> Reply[WrittenFlag]:
         """Switches a flag on, so that its targeting rule and its rollout apply again.
 
-        If the flag has neither, all users get the variant named `on`, or else the variant whose value is true.
+        If the flag has neither, all users get the variant named `on`. If no variant has that name, they get the variant
+        whose value is true.
         """
         return await self._edit(
             call, query, lambda stored: _switched(stored, "on", switch.switch_on)
@@ -569,8 +571,9 @@ class FlagApi:
     async def switch_off(self, call: HttpCall, query: SwitchOff) -> Reply[WrittenFlag]:
         """Switches a flag off, so that all users get its off variant, regardless of the defaults in programs' code.
 
-        The targeting rule and the rollout's percentage are kept, and scheduled steps are removed. The request works
-        even if the cluster has reached its space quota.
+        The off variant is the one that is named `off` or whose value is false; the parameter `variant` selects another
+        one. The targeting rule and the rollout's current percentage are kept, but scheduled changes of that percentage
+        are removed. The request works even if the cluster has reached its space quota.
         """
         off = partial(switch.switch_off, variant=query.variant)
         return await self._edit(call, query, lambda stored: _switched(stored, "off", off))

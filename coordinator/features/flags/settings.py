@@ -33,5 +33,7 @@ class FlagSettings(Section):
         10_000, "The maximum number of feature flags. The HTTP API refuses to create more."
     )
     flag_context_bytes_max: int = limit(
-        64 * KIB, "The maximum size of the user's attributes in a request to evaluate flags."
+        64 * KIB,
+        "The maximum size of the context in a request to evaluate feature flags. The context holds the "
+        "attributes of the end user for whom the flags are evaluated.",
     )

@@ -24,7 +24,7 @@ _VARYING = re.compile(rb'"(?:var|missing|missing_some|fractional|map|filter|all|
 
 
 class Share(Struct, kw_only=True):
-    """The percentage of a group's users who get one variant."""
+    """One variant of a feature flag, and the percentage of the users in a `Group` who get that variant."""
 
     variant: Annotated[
         str | None,
@@ -34,7 +34,7 @@ class Share(Struct, kw_only=True):
 
 
 class Group(Struct, kw_only=True):
-    """The users for whom the same condition of a flag's targeting rule is the first one that matches."""
+    """The users who meet one condition of a flag's targeting rule, and none of the conditions before it."""
 
     when: Annotated[
         Any,

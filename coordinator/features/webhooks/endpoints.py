@@ -49,7 +49,7 @@ Paused = Annotated[
 
 
 class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
-    """A webhook to create. Without `prefix`, `key` and `service`, it delivers all changes."""
+    """A webhook to create. If no prefix, key or service is given, it delivers the changes of all keys."""
 
     url: Url
     prefix: TextPrefix | UnsetType = UNSET

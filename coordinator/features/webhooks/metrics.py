@@ -46,6 +46,6 @@ class WebhookMetrics(Collector):
         )
         yield histogram(
             "coordinator_webhook_request_duration_seconds",
-            "Time until the target of a webhook accepted a request.",
+            "Duration of the webhook requests that their targets accepted. Failed attempts are not included.",
             self.accepted,
         )

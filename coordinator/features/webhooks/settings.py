@@ -18,7 +18,8 @@ class WebhookSettings(Section):
     webhooks_max: int = limit(100, "The maximum number of webhooks of all users together.")
     webhook_body_bytes_max: int = limit(
         256 * KIB,
-        "The approximate maximum size of a webhook's request body. A value that does not fit is truncated.",
+        "The approximate maximum size of a webhook's request body. If a key's value does not fit into the body, the "
+        "value is sent truncated.",
     )
     webhook_request_ms: int = timing(
         10_000, "How long the target of a webhook may take to answer a request."

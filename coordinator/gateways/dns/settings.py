@@ -78,7 +78,7 @@ class DnsSettings(Section):
     dns_udp_size_bytes_max: int = limit(
         65_000,
         "The maximum size of a DNS answer over UDP, from 512 to 65000. If the client announces a smaller size, that "
-        "size applies. Longer answers need TCP. Set 1232 if your network drops fragments.",
+        "size applies. Longer answers need TCP. Set it to 1232 if your network drops fragmented IP packets.",
         least=512,
         most=65_000,
     )
@@ -96,7 +96,7 @@ class DnsSettings(Section):
     dns_forwards_max: int = limit(
         256,
         "The maximum number of concurrent queries to `dns_forwarders`. The same limit applies separately to queries "
-        "that wait for the lookup of instances' host names. Further queries get `SERVFAIL`.",
+        "that wait while the node resolves an instance's host name to an IP address. Further queries get `SERVFAIL`.",
         descriptors=True,
     )
     dns_ttl_s: int = timing(

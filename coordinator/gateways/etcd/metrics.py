@@ -102,7 +102,7 @@ class EtcdCollector(Collector):
         )
         yield histogram(
             "etcd_disk_wal_fsync_duration_seconds",
-            "Time to write changes of the journal to disk.",
+            "Time taken to write to the journal (the write-ahead log), including the fsync.",
             self._measures.journal_sync,
         )
         handled = CounterMetricFamily(

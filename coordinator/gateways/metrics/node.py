@@ -85,8 +85,8 @@ class NodeCollector(Collector):
             ),
             (
                 "applied_index",
-                "Index of the newest Raft log entry that this member has applied. A member that is behind serves old "
-                "data to local reads.",
+                "Index of the newest Raft log entry that this member has applied. A member that is behind returns "
+                "old data for local reads, which it answers without asking the leader.",
                 status.applied_index,
             ),
             (
@@ -164,8 +164,9 @@ class NodeCollector(Collector):
         yield sessions
         yield GaugeMetricFamily(
             PREFIX + "session_postponement_seconds",
-            "How long the most overdue session has been kept beyond its TTL or disconnect grace period. Only the "
-            "leader postpones the expiry of sessions, so other members report 0.",
+            "How long the most overdue session has been kept beyond its TTL or disconnect grace period. The leader "
+            "may postpone the expiry of sessions, for example while a member is overloaded. Members other than the "
+            "leader report 0.",
             value=max((each.delay_s for each in found), default=0.0),
         )
 
@@ -203,7 +204,8 @@ class NodeCollector(Collector):
             ),
             (
                 "channel_messages_delivered",
-                "How often a message was delivered to a subscriber of this member.",
+                "Deliveries of channel messages to subscribers that are connected to this member. A message counts "
+                "once per subscriber.",
                 measures.messages_delivered,
             ),
             (

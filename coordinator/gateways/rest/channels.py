@@ -82,7 +82,7 @@ class Selection(Struct, kw_only=True):
 
 
 class ChannelEntry(Struct, kw_only=True):
-    """A channel that is in use."""
+    """A pub/sub channel that has subscribers, or to which a message was published recently."""
 
     name: TextName | UnsetType = UNSET
     name_base64: Base64Name | UnsetType = UNSET
@@ -159,7 +159,7 @@ async def publish(call: HttpCall, query: Channel, body: bytes) -> Receivers:
 
 
 async def subscribe(call: HttpCall, query: Subscription) -> web.StreamResponse:
-    """Reports the messages of channels as Server-Sent Events.
+    """Streams the messages that are published to channels, as Server-Sent Events.
 
     The stream begins with the event `start`, followed by exactly one `message` event for each message. Messages that
     are published while a client reconnects are lost.

@@ -89,7 +89,9 @@ class Cluster(Struct, kw_only=True):
     term: int
     leader: Annotated[
         str,
-        Meta(description="The name of the leader. It is empty while the cluster has no leader."),
+        Meta(
+            description="The name of the leader. It is empty while the node that replies knows of no leader."
+        ),
     ]
     outage: Annotated[
         Outage | None,

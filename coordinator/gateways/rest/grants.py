@@ -54,8 +54,8 @@ class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
         str,
         Meta(
             max_length=1024,
-            description="The argument of the permission preset that `purpose` names, such as the name of a service. "
-            "Some presets take no argument.",
+            description="What the permission preset in `purpose` applies to, such as the name of a service. Some "
+            "presets need no name.",
         ),
     ] = ""
     access: AccessName | UnsetType = UNSET

@@ -58,8 +58,8 @@ class CheckDetails(Struct, kw_only=True):
     output: Annotated[
         str,
         Meta(
-            description="The check's last reported output. For a check that the cluster runs itself, this is the "
-            "output at the last change of state."
+            description="The check's last reported output. For a check that the cluster runs itself, the output is "
+            "recorded at each change of state. If only the output changes, it is recorded after a delay."
         ),
     ]
     time: (

@@ -69,7 +69,7 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
         str | None,
         Meta(
             description="The new state of the instance. If the field is omitted, the instance keeps a state that an "
-            "operator has set. That state is reset only if the address, port or version has changed."
+            "operator has set, unless this request changes the instance's address, port or version."
         ),
     ] = None
     note: Annotated[

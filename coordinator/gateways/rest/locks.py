@@ -37,7 +37,13 @@ class LocksQuery(Struct, kw_only=True):
 
     search: Search = ""
     text: Search = ""
-    path: Annotated[str, Meta(description="Return only the lock with this `path`.")] = ""
+    path: Annotated[
+        str,
+        Meta(
+            description="Return only the lock with this path. A lock's path is the common prefix of its keys, or the "
+            "only key of a Consul lock."
+        ),
+    ] = ""
     session: (
         Annotated[
             Id,

@@ -76,14 +76,15 @@ class Machine(Struct, kw_only=True):
     may_drain: Annotated[
         bool,
         Meta(
-            description="Whether the user may write the state of at least one of the machine's instances."
+            description="Whether the caller has permission to change the state (for example to `draining`) of at "
+            "least one of the machine's instances."
         ),
     ]
     may_drain_all: Annotated[
         bool,
         Meta(
-            description="Whether the caller may drain each of the machine's instances that is not yet draining "
-            "or in maintenance."
+            description="Whether the caller may drain all of the machine's instances. Instances that are already "
+            "draining or in maintenance are not considered."
         ),
     ]
     last_healthy_of: Annotated[

@@ -65,7 +65,10 @@ class Row(Struct, kw_only=True):
     names: (
         Annotated[
             list[str],
-            Meta(description="The names of the machine. Rows of services don't have this field."),
+            Meta(
+                description="The names that the instances on this machine report for it. The field is missing if "
+                "the row describes a service."
+            ),
         ]
         | UnsetType
     ) = UNSET
@@ -106,7 +109,11 @@ class TableQuery(Struct, kw_only=True):
 
 
 class Table(Struct, kw_only=True):
-    """One page of a table. `matching` counts the rows that pass the filters; the other counts cover all rows."""
+    """One page of the table of services or of the table of machines.
+
+    `matching` is the number of rows, on all pages, that pass the request's filters. The other counts ignore the filters
+    and cover the whole table.
+    """
 
     rows: list[Row]
     matching: int
@@ -183,10 +190,10 @@ class Tables:
         """Returns a table of the services. By default, the services that need attention come first.
 
         `search` matches a service's name, and its most frequent versions and tags, which the reply lists in `versions`
-        and `tags`. `text` also finds services by the fields `health`, `states` and `interfaces`.
+        and `tags`. `text` matches all of these, and also the fields `health`, `states` and `interfaces`.
 
-        A service that has lost all its instances has the health `dead` if those instances failed. Otherwise its health
-        is `empty`.
+        A service that has lost all its instances has the health `dead` if those instances failed, and `empty` if they
+        did not.
         """
         start = position_in(query.next)
         await catch_up(call)

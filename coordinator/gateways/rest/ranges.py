@@ -40,7 +40,7 @@ class RangeQuery(Struct, kw_only=True):
 class Entries(Struct, kw_only=True):
     """A page of keys in ascending order."""
 
-    revision: Annotated[int, Meta(description="The revision of the store that was read.")]
+    revision: Annotated[int, Meta(description="The revision at which the keys were read.")]
     entries: list[Entry]
     count: Annotated[
         int, Meta(description="The number of keys on this page and all following pages.")
@@ -76,7 +76,12 @@ class Child(Struct, kw_only=True):
         | UnsetType
     ) = UNSET
     key: Annotated[bool, Meta(description="Whether a key exists at exactly the child's path.")]
-    children: Annotated[bool, Meta(description="Whether there are keys below the child.")]
+    children: Annotated[
+        bool,
+        Meta(
+            description="Whether any keys exist below the child's path, as the key `/a/b/c` is below `/a/b`."
+        ),
+    ]
 
 
 class Children(Struct, kw_only=True):

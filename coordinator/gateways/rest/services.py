@@ -81,8 +81,8 @@ class Services(Struct, kw_only=True):
     emptied: Annotated[
         list[str],
         Meta(
-            description="The services whose last instance was removed since history was last compacted. At most the "
-            "1000 most recent are listed, and only on the first page."
+            description="The services whose last instance or proxy was removed at a revision that is still in the "
+            "cluster's history. At most the 1000 most recent are listed, and only on the first page."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET
@@ -158,7 +158,12 @@ class Instance(Struct, kw_only=True):
     metadata: dict[str, str]
     ports: dict[str, Port]
     checks: dict[str, CheckResult]
-    session: Annotated[Id | None, Meta(description="The session that owns the instance.")]
+    session: Annotated[
+        Id | None,
+        Meta(
+            description="The id of the session that owns the instance, or null if it has no session."
+        ),
+    ]
     revision: Annotated[int, Meta(description="The revision of the instance's last registration.")]
     registered: Annotated[
         str | None, Meta(description="The time of the instance's last registration.")
@@ -254,7 +259,8 @@ class ServiceQuery(Struct, kw_only=True):
     metadata: Annotated[
         str,
         Meta(
-            description="Return only instances with this metadata, given as `name=value` or `name`."
+            description="Return only instances with this metadata entry. Give `name=value`, or only `name` to accept "
+            "any value."
         ),
     ] = ""
     search: Search = ""
@@ -292,7 +298,10 @@ class Overview(Struct, kw_only=True):
     states: dict[str, int]
     zones: Annotated[
         dict[str, int],
-        Meta(description="The 200 most frequent zones, each with its number of instances."),
+        Meta(
+            description="The number of instances in each zone. Only the 200 zones with the most instances are "
+            "listed."
+        ),
     ]
     tags: Annotated[
         dict[str, int],

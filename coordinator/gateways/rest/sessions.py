@@ -96,8 +96,8 @@ class SessionDetails(Session, kw_only=True):
     left_s: Annotated[
         float | None,
         Meta(
-            description="The number of seconds until the session expires without a keep-alive, or null if the "
-            "leader did not report it."
+            description="The number of seconds until the session expires, unless it gets a keep-alive. It is null if "
+            "the cluster's leader did not report the remaining time."
         ),
     ]
     owned: Annotated[list[Entry], Meta(description="The session's first 100 keys, without values.")]

@@ -69,7 +69,14 @@ class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
     """
 
     source: (
-        Annotated[str, Meta(description="The source key or path, if it is UTF-8 text.")] | UnsetType
+        Annotated[
+            str,
+            Meta(
+                description="The source: a key, or a key prefix that ends with a slash. If it is not UTF-8 text, use "
+                "`from_base64` instead."
+            ),
+        ]
+        | UnsetType
     ) = msgspec.field(name="from", default=UNSET)
     from_base64: str | UnsetType = UNSET
     target: (
@@ -124,8 +131,8 @@ class Restore(Struct, kw_only=True, forbid_unknown_fields=True):
     replaces: Annotated[
         Revision,
         Meta(
-            description="The key's current revision, or 0 if the key does not exist. The request fails if the "
-            "key is at another revision."
+            description="The revision of the key's last change, or 0 if the key does not exist. The request fails if "
+            "this does not match, so that it can't overwrite a newer change."
         ),
     ]
 
@@ -176,8 +183,8 @@ class ExportSummary(Struct, kw_only=True):
     keys: Annotated[
         int,
         Meta(
-            description="The number of keys that the request's `key` or `prefix` selects, including keys that an "
-            "export would leave out."
+            description="The number of keys that the request's `key` or `prefix` selects, including those counted in "
+            "`left_out`."
         ),
     ]
     left_out: Annotated[
@@ -187,7 +194,13 @@ class ExportSummary(Struct, kw_only=True):
             "belong to a session."
         ),
     ]
-    movable: Annotated[bool, Meta(description="Whether all selected keys can be renamed.")]
+    movable: Annotated[
+        bool,
+        Meta(
+            description="Whether all selected keys can be renamed. The keys of registered instances, locks that are "
+            "in use and the cluster's own records can't be renamed."
+        ),
+    ]
     written: Annotated[
         int, Meta(description="The number of selected keys that were written after `since`.")
     ] = 0
@@ -368,11 +381,12 @@ class SubtreeApi:
     async def restore(self, call: HttpCall, body: Restore) -> Restored:
         """Restores an earlier version of a key, including the `flags` that Consul's clients store with it.
 
-        The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. The request fails if each
-        ACL allows something that the other does not, or if the caller may not change the ACL. An existing key stays in
-        its current session. A deleted key returns to its former session; if that session has ended, the request fails
-        with 412. Keys that were written with a TTL are an exception: if such a key was deleted before it expired, it
-        can be restored until one TTL has passed since the deletion. Its TTL then starts again.
+        The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. The request fails if the
+        earlier and the current ACL each allow something that the other does not, or if the caller may not change the
+        ACL. An existing key stays in its current session. A deleted key returns to its former session; if that session
+        has ended, the request fails with 412. Keys that were written with a TTL are an exception: if such a key was
+        deleted before it expired, it can be restored until one TTL has passed since the deletion. Its TTL then starts
+        again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))

@@ -164,9 +164,9 @@ async def add_role(call: HttpCall, body: AccountName) -> AccountsChanged:
 async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> RoleChanged:
     """Grants or revokes rights, as `coordctl role grant` and `role revoke` do. Needs the role root.
 
-    Granting a purpose (a permission preset) only adds rights. In contrast, a grant with `access` replaces the role's
-    permission for exactly the same keys. A purpose may consist of several permissions, which are not changed
-    atomically. If the request fails halfway, send the request again.
+    Granting a purpose (a permission preset) only adds rights. In contrast, a grant that sets the field `access` can
+    also reduce rights: it replaces any permission that the role has for exactly the same keys. A purpose may consist of
+    several permissions, which are not changed atomically. If the request fails halfway, send the request again.
     """
     await _require_match(call, Accounts.role, query.name)
     await call.read()

@@ -61,8 +61,8 @@ class RolesQuery(AccountsQuery, kw_only=True):
     grants: Annotated[
         bool,
         Meta(
-            description="Also return `grants`, which groups each role's permissions into purposes (permission "
-            "presets)."
+            description="Also return `grants`, which lists each role's permissions in the form that `PATCH /roles` "
+            "accepts. Permissions that together make up a permission preset (a purpose) are listed as one grant."
         ),
     ] = False
 
@@ -161,7 +161,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
     """Lists the caller's roles, a page at a time. A caller with the role root gets all roles.
 
-    `search` finds roles by name. `text` finds them by name too. If the parameter `grants` is set, `text` also searches
+    The parameters `search` and `text` both find roles by name. If the parameter `grants` is set, `text` also searches
     the rights that each role grants.
     """
     await call.read()

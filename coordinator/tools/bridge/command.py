@@ -139,7 +139,7 @@ def bridge_consul(
     "--eureka-user",
     metavar="NAME",
     envvar="EUREKA_USER",
-    help="User name for Eureka. The password is read from $EUREKA_PASSWORD.  [default: $EUREKA_USER]",
+    help="User name for Eureka (the password is read from $EUREKA_PASSWORD).  [default: $EUREKA_USER]",
 )
 @click.option(
     "--user",

@@ -184,8 +184,8 @@ def service_command(
 def show_command(paths: tuple[Path, ...]) -> None:
     """Shows the kind, name, hosts and expiry date of certificates.
 
-    For a folder, the command searches the folder and its direct subfolders. It shows only the certificates that have a
-    key file of the same name.
+    For a folder, the command searches the folder and its direct subfolders. There, it shows a certificate NAME.pem only
+    if the key file NAME.key is next to it.
     """
     from coordinator.tools.certs.authority import now
 

@@ -220,7 +220,7 @@ def restart_command(cluster: LocalCluster, node: int) -> None:
 @in_folder
 @click.argument("node", callback=_number, metavar="[N]", required=False)
 def join_command(cluster: LocalCluster, node: int | None) -> None:
-    """Starts a node that was added with `coordctl member add`.
+    """Starts a local node for a member that you added with `coordctl member add`.
 
     Without N, the command creates a new node. With N, it reuses node N, which must be stopped, and deletes that node's
     data first.
@@ -235,7 +235,10 @@ def join_command(cluster: LocalCluster, node: int | None) -> None:
 @in_folder
 @of_node
 def forget_command(cluster: LocalCluster, node: int) -> None:
-    """Deletes a stopped node from the local cluster's list of nodes, after `coordctl member remove`."""
+    """Deletes a stopped node from the local cluster's list of nodes.
+
+    First remove the node from the cluster with `coordctl member remove`.
+    """
     cluster.forget(node)
 
 

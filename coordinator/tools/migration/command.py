@@ -82,16 +82,17 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
                 "--overwrite",
                 is_flag=True,
                 help="Replace existing keys in the target, and delete keys that the source does not have. Without "
-                "this option, the command refuses to start if the target already has keys in the copied range, and "
-                "later changes only its own copies.",
+                "this option, the command refuses to start if the target already has keys in the copied range; once "
+                "running, it changes only the keys that it has copied itself.",
             ),
             click.option(
                 "--allow-deletions",
                 type=click.IntRange(min=0),
                 default=0,
                 metavar="COUNT",
-                help="Allow deleting up to COUNT items in the target that the source lacks. Without this option, the "
-                "command asks before it deletes many items, in case the source is empty or the wrong cluster.",
+                help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because "
+                "the source lacks them. By default, the command asks before it deletes many items, since the source "
+                "may be empty by mistake, or be the wrong cluster.",
             ),
             click.option(
                 "--dry-run",
@@ -128,7 +129,10 @@ ETCD = options(
         "$ETCDCTL_USER]",
     ),
 )
-ZOOKEEPER_SERVERS = "Addresses of the ZooKeeper servers, separated by commas. A chroot path may follow, as in a:2181,b:2181/app."
+ZOOKEEPER_SERVERS = (
+    "Addresses of the ZooKeeper servers, separated by commas. A chroot path may follow, as in "
+    "a:2181,b:2181/app."
+)
 ZOOKEEPER_NODES = (
     "The `zookeeper_address` of one or more Coordinator nodes, separated by commas. A chroot path may follow, as in "
     "a:2181,b:2181/app."
@@ -167,7 +171,8 @@ CONSUL = options(
         default="",
         envvar="CONSUL_HTTP_TOKEN",
         help="A Consul ACL token that may read all keys, nodes and services. It must also be able to read its own "
-        "policies, so that the command can verify these rights.  [default: $CONSUL_HTTP_TOKEN]",
+        "policies, so that the command can verify these rights. For export-consul, it also needs the right to write "
+        "keys.  [default: $CONSUL_HTTP_TOKEN]",
     ),
     click.option(
         "--token-reads-all",
@@ -197,7 +202,7 @@ def import_etcd(**given: Any) -> None:
 @click.option("--to", "theirs", required=True, help="Endpoints of etcd, as host:port,...")
 @ETCD
 def export_etcd(**given: Any) -> None:
-    """Copies Coordinator's data into a running etcd. Then applies further changes until it is interrupted.
+    """Copies Coordinator's data into a running etcd. Then keeps copying new changes until you interrupt the command.
 
     Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
     """
@@ -222,7 +227,7 @@ def import_zookeeper(**given: Any) -> None:
 @click.option("--to", "theirs", required=True, help=ZOOKEEPER_SERVERS)
 @ZOOKEEPER
 def export_zookeeper(**given: Any) -> None:
-    """Copies Coordinator's znodes into a running ZooKeeper. Then applies further changes until it is interrupted.
+    """Copies Coordinator's znodes into a running ZooKeeper. Then keeps copying changes until you stop the command.
 
     Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
     Versions and timestamps are not preserved, because ZooKeeper assigns its own.

@@ -47,8 +47,8 @@ REVISION_BUMP = click.option(
     help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that "
     "no revision is used twice. The new cluster's first leader then raises the revision further, to a number "
     "computed from the current time. If the data comes from a cluster that was itself restored, values up to 10^11 "
-    "have no effect. A value of 10^14 or more makes the leader use the time in microseconds, so revisions get 16 "
-    "digits.",
+    "add only 1, because the number computed from the time already exceeds all earlier revisions. A value of 10^14 "
+    "or more makes the leader use the time in microseconds, so revisions get 16 digits.",
 )
 
 
@@ -194,8 +194,8 @@ def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) ->
     """Writes a backup from the readable parts of damaged data folders, and lists what is lost. No folder is changed.
 
     Pass all available data folders of stopped members, and the newest backup. Data that is unreadable in one of them is
-    taken from the others. Writes that were never committed are kept. If any data is lost, the command still writes the
-    file, but exits with 1.
+    taken from the others. The backup also includes writes that are in a member's log but that the cluster never
+    committed. If any data is lost, the command still writes the file, but exits with 1.
     """
     found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)
     echo_lines(salvage_lines(found, output))

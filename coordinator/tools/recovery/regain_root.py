@@ -42,7 +42,7 @@ PAUSE_S = 0.05
     help="Name of the user who gets the password and the role root. The user is created if necessary.",
 )
 def regain_root(data_dir: Path, user: str) -> None:
-    """Gives a user a new password and the role root, without a login.
+    """Gives a user a new password and the role root. You don't need to log in for this.
 
     Run this command as the system's root user, or as the system user that runs the node. A majority of the voters must
     be running. The command reads the new password from the terminal or from standard input. The node's audit log

@@ -51,7 +51,8 @@ SETUP_DIR = click.option(
     "aliases",
     multiple=True,
     metavar="HOST",
-    help="Another host under which clients reach the nodes, such as a load balancer; may be repeated.",
+    help="Another DNS name or IP address by which clients reach the nodes, such as that of a load balancer. It is "
+    "added to every node's certificate. May be repeated.",
 )
 def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None:
     """Prepares a cluster with mutual TLS and authentication, with a node on each HOST.
@@ -103,7 +104,10 @@ def add(hosts: tuple[str, ...], folder: Path) -> None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @SETUP_DIR
 def remove(names: tuple[str, ...], folder: Path) -> None:
-    """Removes members for good, and deletes their subfolders in --dir. Their nodes stop."""
+    """Removes members from the cluster permanently.
+
+    The removed nodes stop running. The command also deletes their subfolders in --dir.
+    """
     echo_lines(Setup(folder).remove(names))
 
 
@@ -133,8 +137,8 @@ def systemd() -> None:
 @click.option(
     "--rejoin",
     is_flag=True,
-    help="Start the node with an empty data folder, and join the running cluster. Use this after `coordinator setup "
-    "add` or `coordctl member replace`.",
+    help="Start the node with an empty data folder, and join the running cluster. Existing data is moved aside, not "
+    "deleted. Use this after `coordinator setup add` or `coordctl member replace`.",
 )
 @click.option(
     "--force",
@@ -179,7 +183,7 @@ def switch(environment: str | None, allow_outage: bool) -> None:
 )
 @REVISION_BUMP
 def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
-    """Restarts the installed node with the data of a snapshot FILE; - is standard input.
+    """Restarts the installed node with the data of a snapshot FILE. If FILE is `-`, standard input is read.
 
     Run this command on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is
     kept beside the new one.
