@@ -332,7 +332,9 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
-    """Rolls out a variant (one of the possible values) of flag NAME to PERCENT of the users.
+    """Gives a variant of flag NAME to PERCENT of the users.
+
+    A variant is one of the flag's possible values.
 
     When you raise the percentage, the users who already have the variant keep it.
 

@@ -88,8 +88,8 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
 @click.option(
     "--sequence",
     is_flag=True,
-    help="Append a ten-digit sequence number to the key. Keys that are equal up to their last slash share one "
-    "counter.",
+    help="Append a ten-digit sequence number to the key. Keys with the same parent path, such as /jobs/a- and "
+    "/jobs/b-, get their numbers from the same counter.",
 )
 @click.option("--prev", is_flag=True, help="Also print the previous value.")
 @shared_options

@@ -209,7 +209,7 @@ def register(
     SIGUSR2 to COMMAND alone.
 
     If COMMAND exits and leaves children running, they get SIGTERM, and SIGKILL 5 s later. If coordctl is killed,
-    COMMAND and all its descendants are killed too.
+    COMMAND and all its descendants are killed too; on macOS, only those in COMMAND's process group.
 
     After SIGTERM or SIGINT, the instance is listed as draining until it is deregistered, even without --drain.
 
@@ -548,9 +548,9 @@ def show_change(change: Change, names: ServiceNames) -> None:
 @click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
 @shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
-    """Marks INSTANCE of SERVICE as draining, so that it gets no new work.
+    """Marks INSTANCE of SERVICE as draining.
 
-    The instance can finish its current work.
+    The instance gets no new work, and can finish its current work.
 
     Exits with 3 if there is no such instance.
     """

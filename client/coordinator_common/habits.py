@@ -38,7 +38,7 @@ TABLE: dict[str, dict[str, str]] = {
         "endpoint hashkv": "`coordctl status --digest`",
         "alarm disarm":
             "none: an alarm ends when its cause is gone; to clear an alarm that a client raised through etcd's API, "
-'use `etcdctl alarm disarm`',
+            "use `etcdctl alarm disarm`",
         "compaction, compact, defrag": "none: the nodes compact their history and files by themselves",
         "member": "`coordctl member`",
         "member update": "`coordctl member update-address MEMBER PEER_ADDRESS`",

@@ -37,7 +37,7 @@ _OUTAGE = "[an agent without its cluster](consul.md#an-agent-without-its-cluster
 
 # fmt: off
 GROUPS = (
-    Group(HONOURED, "service services check checks", 'a host may have up to 1,000 services, each with up to 31 checks'),
+    Group(HONOURED, "service services check checks", "a host may have up to 1,000 services, each with up to 31 checks"),
     Group(HONOURED, "watches",
           "all seven types of watches are supported, with `args`, `handler` or `http_handler_config`"),
     Group(HONOURED, "node_name node_id node_meta tagged_addresses datacenter data_dir",
@@ -57,27 +57,27 @@ GROUPS = (
     Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
           f"`down_policy` must not be `allow`. For how tokens are checked during an outage, see {_OUTAGE}"),
     Group(HONOURED, _tls("ca_file cert_file key_file"),
-          'the TLS environment variables of `coordctl` override these settings. The agent picks up changed '
-'certificate files by itself, without a reload'),
+          "`COORDINATOR_CACERT`, `COORDINATOR_CERT` and `COORDINATOR_KEY` in the agent's environment override these "
+          "settings. The agent picks up changed certificate files by itself, without a reload"),
     Group(HONOURED, _tls("verify_outgoing verify_server_hostname"),
           "these settings need `ca_file`. With TLS, the agent always verifies a node's certificate and its name"),
     Group(HONOURED, _tls("tls_min_version tls_cipher_suites"),
           "the agent uses at least TLS 1.2. Setting `tls_cipher_suites` makes the agent use only TLS 1.3; the listed "
           "suites are then ignored, because they only apply to older TLS versions"),
     Group(HONOURED, "domain alt_domain recursors dns_config.recursor_strategy dns_config.recursor_timeout",
-          'queries for names outside `domain` and `alt_domain` go to the recursors. The recursors also resolve '
-'service addresses that are host names. If that fails, a cluster node tries to resolve them. If the agent '
-"uses the default `domain`, leave `dns_consul_domain` at its default on the cluster's nodes"),
+          "queries for names outside `domain` and `alt_domain` go to the recursors. The recursors also resolve "
+          "service addresses that are host names. If that fails, a cluster node tries to resolve them. If the agent "
+          "uses the default `domain`, leave `dns_consul_domain` at its default on the cluster's nodes"),
     Group(HONOURED, "dns_config.node_ttl dns_config.service_ttl dns_config.soa.min_ttl",
           "a TTL is limited to one week. The defaults are the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A "
           "prepared query without a TTL uses the entry `*` of `service_ttl`"),
     Group(HONOURED, "dns_config.only_passing dns_config.allow_stale dns_config.max_stale dns_config.a_record_limit "
           "dns_config.udp_answer_limit dns_config.enable_truncate",
-          'by default, an answer has as many records as fit into the DNS message, and is marked as truncated if any '
-'were left out. Changes of `dns_config` need a restart'),
+          "by default, an answer has as many records as fit into the DNS message, and is marked as truncated if any "
+          "were left out. Changes of `dns_config` need a restart"),
     Group(HONOURED, "http_config.block_endpoints http_config.allow_write_http_from http_config.response_headers",
           "scripts in a web browser can't call the agent's HTTP API, even if `response_headers` contains CORS "
-'headers'),
+          "headers"),
     Group(HONOURED, "http_config.use_cache discovery_max_stale",
           f"these settings control when the agent answers from its cache; see {_OUTAGE}"),
     Group(HONOURED, "enable_local_script_checks enable_script_checks",
@@ -86,8 +86,8 @@ GROUPS = (
           "by default, a signal stops the agent without removing its host from the cluster; Consul's agent would "
           "leave the cluster"),
     Group(HONOURED, "check_update_interval",
-          'if only the output of a check changes, the agent waits up to this interval before it sends the output to '
-'the cluster; it waits less for a check that is not passing'),
+          "if only the output of a check changes, the agent waits up to this interval before it sends the output to "
+          "the cluster; it waits less for a check that is not passing"),
     Group(HONOURED, "auto_reload_config discard_check_output log_level log_json", ""),
 
     Group(REFUSED, "server", "an agent is no server: run `coordinator serve` instead"),

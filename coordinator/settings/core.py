@@ -46,7 +46,8 @@ class Limits(Section):
     txn_ops_max: int = limit(
         128,
         "Maximum total number of operations and conditions in a transaction, including its nested transactions. In "
-        "etcd's API, the limit applies separately to the conditions and to each of the two branches.",
+        "etcd's API, the limit applies separately to the conditions and to each of the two branches. A bulk "
+        "transaction is limited by `import_keys_max` instead.",
     )
     txn_depth_max: int = limit(
         16, "Maximum nesting depth of a transaction. The limit can't be raised above its default."

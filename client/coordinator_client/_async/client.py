@@ -521,8 +521,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         the flag's percentage rollout. When the flag is switched on, its targeting rule and its rollout apply again. If
         it has neither, all users get the variant that stands for "on".
 
-        `variant` is the variant that everybody gets while the flag is off. The default is the variant named `off`, or
-        else the variant whose value is False.
+        `variant` is the variant that everybody gets while the flag is off. By default, a flag that is already off keeps
+        its variant. Any other flag uses the variant named `off`, or else the variant whose value is False.
 
         Pass the `revision` of the result to `Flags.wait_for_revision` to wait until a `Flags` object has the change.
         """

@@ -119,9 +119,10 @@ class Registration(Opening):
 
     A new registration replaces an existing registration with the same id, so that a program can be restarted. If the
     older program keeps running, it waits until the newer program's registration has ended, and then registers its own
-    instance again. An instance is also registered again, with its previous state, after its session has ended or its
-    key was deleted. If an operator deregistered the instance, it stays removed. If a health check removed the instance,
-    it stays removed until the registration's session ends.
+    instance again. While the registration is open, the client also registers the instance again, with its previous
+    state, if its session ends or somebody deletes the key that stores the instance. If an operator deregistered the
+    instance, it stays removed. If a health check removed the instance, it stays removed until the registration's
+    session ends.
 
     If no node can be reached for longer than the TTL, the client assumes that the registration's session has expired.
     The cluster may still have that session, for example after an outage of the whole cluster. The registration then

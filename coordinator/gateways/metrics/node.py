@@ -266,8 +266,8 @@ class NodeCollector(Collector):
             ),
             (
                 "event_loop_delay",
-                "Delay of this member's event loop, which holds up all its work. It is measured 20 times per second, "
-                "or once per second while the member is idle.",
+                "How late this member's event loop runs scheduled tasks. Such a delay slows all of the member's "
+                "work. It is measured 20 times per second, or once per second while the member is idle.",
                 measures.loop_delay,
             ),
         ):

@@ -220,7 +220,9 @@ def restart_command(cluster: LocalCluster, node: int) -> None:
 @in_folder
 @click.argument("node", callback=_number, metavar="[N]", required=False)
 def join_command(cluster: LocalCluster, node: int | None) -> None:
-    """Starts a local node for a member that you added with `coordctl member add`.
+    """Starts a local node for a new member.
+
+    First add the member with `coordctl member add`.
 
     Without N, the command creates a new node. With N, it reuses node N, which must be stopped, and deletes that node's
     data first.

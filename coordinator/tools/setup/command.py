@@ -126,7 +126,8 @@ def systemd() -> None:
     """Runs this machine's node as a systemd service. Needs root.
 
     `install`, `restore` and `switch` validate their input before they change anything. They then make either all of
-    their changes or none, even if they are killed. If the node does not become ready, the earlier files are put back.
+    their changes or none, even if they are killed. If the command starts the node and the node does not become ready,
+    the command puts back the files that it replaced.
     """
     # Log only errors: the checks run server code, whose warnings would duplicate the command's own messages.
     logs.configure("error", "text")
