@@ -104,7 +104,7 @@ async def test_only_the_owner_and_root_restore_a_key(here):
     await here.add_user("bob", "/")
     await put(here, "/a", owner="ann")
     revision = await delete(here)
-    assert "not in its session" in (await here.ctl("undo", revision, user="bob", code=1)).stderr
+    assert "another user" in (await here.ctl("undo", revision, user="bob", code=1)).stderr
     assert b"another user" in await restore(here, revision, user="bob", status=412)
     await here.ctl("undo", revision, user="ann")
     await restore(here, await delete(here), user="root")
