@@ -58,14 +58,15 @@ async def test_a_follower_describes_its_log_once_for_each_connection(tmp_path: P
     async with Stage(tmp_path) as stage:
         stage.append(2, 1, (1, 0), 4, (1, b"a"), (1, b"b"), (1, b"c"))
         stage.disconnect(2)
-        stage.connect(2)
         stage.transport.notices.clear()
-        stage.append(2, 1, (4, 1), 4)
-        stage.append(2, 1, (4, 1), 4)
+        stage.connect(2)
         last = fingerprint(4, 1, REGULAR + b"c")
         first = fingerprint(2, 1, REGULAR + b"a"), fingerprint(3, 1, REGULAR + b"b")
         committed = (last, Fingerprint(1, 0, None), *first)
-        assert notices(stage) == [(2, LogCheck(1, 4, committed, False))]
+        assert notices(stage)[-1] == (2, LogCheck(1, 4, committed, False))
+        stage.transport.notices.clear()
+        stage.append(2, 1, (4, 1), 4)
+        assert notices(stage) == []
 
 
 @pytest.mark.parametrize("compacted", [False, True])
