@@ -252,7 +252,7 @@ class ConsulZone(Zone):
     def _names_at(self, packed: bytes) -> list[bytes]:
         """Returns the PTR names for an IP address. As in Consul, a host's name is preferred to its services' names."""
         there = self._catalog.at(packed)[:INSTANCES_MAX]
-        # Also look up the node by name, because none of its services may be registered at the node's address.
+        # Also look up the Consul node by name, because all its services may have other addresses than the node.
         on_node = self._on_node(node_name(str(ipaddress.ip_address(packed))))[:INSTANCES_MAX]
         own = [each for each in there if each.interface == INTERFACE]
         names = self._node_at(packed, (*own, *on_node)) or [self.name_of(i.service) for i in own]
