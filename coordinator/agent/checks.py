@@ -241,7 +241,7 @@ class Checks:
         elif running.result.status != "critical":
             # Turn critical instead of returning to the initial status, which may be `passing` and would keep a dead
             # program listed as healthy.
-            running.counter.status = None
+            running.counter.status = _OUTDATED.status
             self._set(running, _OUTDATED)
 
     def _plan_removal(self, running: Running) -> None:

@@ -191,6 +191,18 @@ async def test_an_expired_result_is_critical_until_the_check_runs(agent, probes,
         assert await status(agent) == "passing"
 
 
+async def test_a_failed_probe_does_not_improve_an_expired_result(agent, probes):
+    thresholds = {"Status": "passing", "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 3}
+    # A check of the host has no startup probes, so its first failure already counts.
+    agent.write("disk", check=PROBE | thresholds | {"Name": "disk"})
+    async with agent.running():
+        await probes.answer(None)
+    async with agent.running():
+        agent.host.checks.expire_restored()
+        await probes.answer("connection refused")
+        assert (await agent.get("agent/checks")).json["disk"]["Status"] == "critical"
+
+
 @pytest.mark.parametrize("authentication", [False, True])
 async def test_a_lost_host_returns_without_its_old_results(
     consul, tmp_path, probes, authentication
