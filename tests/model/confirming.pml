@@ -13,14 +13,13 @@
 /* Leader l needs no probe for a request in which member m has named the term t.
  * Code: Reads.is_confirmed_by, Core.is_quorum */
 #define CONFIRMS(l, m, t) ( \
-    RULE(same_term, t == term[l]) \
-    && RULE(no_op_committed, NO_OP_COMMITTED(l)) \
-    && RULE(asker_votes, HAS(ELECTORATE(l), m)) \
-    && RULE(two_are_a_majority, VOTES_OF_THE_TWO(l) >= QUORUM(ELECTORATE(l))))
-#define VOTES_OF_THE_TWO(l)  (RULE(leader_votes, HAS(ELECTORATE(l), l)) -> 2 : 1)
-#define ELECTORATE(l)        RULE_ELSE(newest_voters, voters[l], VOTERS_OF(COMMIT_OF(l)))
+    t == term[l] \
+    && NO_OP_COMMITTED(l) \
+    && HAS(voters[l], m) \
+    && VOTES_OF_THE_TWO(l) >= QUORUM(voters[l]))
+#define VOTES_OF_THE_TWO(l)  (HAS(voters[l], l) -> 2 : 1)
 
-#define MAY_NAME_TERM(m)  RULE(asker_intact, loss[m] == INTACT)
+#define MAY_NAME_TERM(m)  (loss[m] == INTACT)
 
 typedef Request {
     byte asker;
@@ -39,14 +38,12 @@ ACTION(read(m, t),
     && term[m] <= t
     && MAY_NAME_TERM(m)
 ) {
-    if :: CONFIRMS(leader[t], m, t) -> check(reads_are_current, INCLUDES(commit[t], committed)) :: else fi;
-    if
-    :: !INCLUDES(leader_log[t], committed) ->
+    IF CONFIRMS(leader[t], m, t) THEN check(reads_are_current, INCLUDES(commit[t], committed)) END;
+    IF !INCLUDES(leader_log[t], committed) THEN
         request.asker = m;
         request.named_term = t;
         request.must_see = committed
-    :: else
-    fi
+    END
 }
 
 /* Code: Dispatcher.receive, Reads.handle_reply */
@@ -55,23 +52,19 @@ ACTION(answer_late_read(l),
     && l == leader[request.named_term]
     && role[l] == LEADER
 ) {
-    if
-    :: CONFIRMS(l, request.asker, request.named_term) ->
+    IF CONFIRMS(l, request.asker, request.named_term) THEN
         check(reads_are_current, INCLUDES(COMMIT_OF(l), request.must_see))
-    :: else
-    fi
+    END
 }
 
-/* Leader l renews a session. Member m sent the request at any earlier time, and named no term or that of l. In the
- * second case, m checks its term again when the reply arrives. The worst case is that it arrives at once. The first
- * case never confirms, unless a test removes same_term.
+/* Leader l renews a session. Member m sent the request at any earlier time, and named the term of l. It checks its own
+ * term again when the reply arrives. The worst case is that the reply arrives at once. A request without a term
+ * (NO_TERM) skips that check, so it must never confirm.
  * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
 ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
-    if
-    :: CONFIRMS(l, m, NO_TERM) || (CONFIRMS(l, m, term[l]) && RULE(term_unchanged, term[m] <= term[l])) ->
+    IF CONFIRMS(l, m, NO_TERM) || (CONFIRMS(l, m, term[l]) && term[m] <= term[l]) THEN
         check(renewals_precede_elections, !REPLACED(l))
-    :: else
-    fi
+    END
 }
 
 /* ---- With a probe ---- */
@@ -91,8 +84,8 @@ Probe probe[MEMBERS];
 /* Nobody can be elected without the vote of l.
  * Code: Membership.is_irreplaceable */
 #define IRREPLACEABLE(l) ( \
-    RULE(one_of_two_voters, HAS(voters[l], l) && SIZE(voters[l]) <= 2) \
-    && RULE(voters_settled, NO_CHANGE_UNDER_WAY(l)))
+    HAS(voters[l], l) && SIZE(voters[l]) <= 2 \
+    && NO_CHANGE_UNDER_WAY(l))
 
 /* A member that catches up has told l of its loss, so l forgets what that member has acknowledged.
  * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare */
@@ -106,7 +99,7 @@ ACTION(start_probe(l, m),
     probe[m].index = COMMIT_OF(l);
     probe[m].stale_read = !INCLUDES(COMMIT_OF(l), committed);
     probe[m].late_renewal = (m == l && REPLACED(l));
-    if :: m != l -> RULE_DO(match_forgotten, DROP(acked[m], OF_TERM(term[l]))) :: else fi;
+    IF m != l THEN DROP(acked[m], OF_TERM(term[l])) END;
     if
     :: m != l && IRREPLACEABLE(l) -> probe_succeeds(m)
     :: else -> gather_answers(m)
@@ -117,7 +110,7 @@ ACTION(start_probe(l, m),
     m != l \
     && HAS(voters[l], m) \
     && term[m] <= term[l] \
-    && RULE(no_probe_answer, COUNTS_FOR(m, l)))
+    && COUNTS_FOR(m, l))
 
 /* The probe reaches all voters, which is the worst case, and may do so again later. Answering changes nothing on disk.
  * The leader counts when a voter has answered, and includes the answers of members that it has removed since.
@@ -127,10 +120,9 @@ ACTION(gather_answers(m), WHEN probe[m].in_term != NO_TERM) {
     ADD(probe[m].answers, THOSE(ANSWERS, prober));
     own_answer = COMMON(ONLY(prober), voters[prober]);
     counts_now = !EMPTY(COMMON(probe[m].answers, voters[prober])) || voters[prober] == ONLY(prober);
-    if
-    :: counts_now && SIZE(UNION(probe[m].answers, own_answer)) >= QUORUM(voters[prober]) -> probe_succeeds(m)
-    :: else
-    fi
+    IF counts_now && SIZE(UNION(probe[m].answers, own_answer)) >= QUORUM(voters[prober]) THEN
+        probe_succeeds(m)
+    END
 }
 
 inline probe_succeeds(m) {

@@ -14,36 +14,26 @@
 byte loss[MEMBERS];           /* This is INTACT, or the kind of record while the member catches up. */
 short recorded_end[MEMBERS];  /* This is the end of the log before the loss, according to an EXACT record. */
 byte met[MEMBERS];            /* The member has heard from these members, or had them as voters in its log. */
-byte removed[MEMBERS];        /* The removal of these members left this one as the only voter. */
+byte ex_partners[MEMBERS];    /* The removal of these members left this one as the only voter. */
 
 byte partner[MEMBERS];        /* This set in memory has the partner, once the member has recognised it. */
 short truncated[MEMBERS];     /* These entries return if the journal loses the part that truncated them. */
 
 /* ---- The rules ---- */
 
-/* This is one conditional expression: case 1 if the candidate reaches an exact record, and otherwise case 2.
- * Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
-#define MAY_VOTE_AFTER_LOSS(m, c) ( \
-    RULE(record_exact, loss[m] == EXACT) && RULE(record_reached, REACHES(disk_log[c], recorded_end[m])) \
-    -> RULE(own_log_reached, UP_TO_DATE(disk_log[c], disk_log[m])) \
-    : IS_PARTNER(m, c))
-#define REACHES(a, b)  RULE_ELSE(terms_compared, UP_TO_DATE(a, b), LENGTH(a) >= LENGTH(b))
+/* Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
+#define REACHES_RECORD(m, c)       (loss[m] == EXACT && UP_TO_DATE(disk_log[c], recorded_end[m]))
+#define MAY_VOTE_AFTER_LOSS(m, c)  (REACHES_RECORD(m, c) -> UP_TO_DATE(disk_log[c], disk_log[m]) : IS_PARTNER(m, c))
 
 /* The lost entries may have changed the members, so m asks its newest configuration, its committed one, and its files.
  * The commit index that m knows may be anywhere in the committed part of its log.
  * Code: _partner, partner_of */
-#define IS_PARTNER(m, c)  RULE(only_two, \
-    !HAS(removed[m], c) \
-    && RULE(two_in_newest_set, JUST_TWO(disk_log[m], m, c)) \
-    && RULE_ELSE(two_in_committed_set, \
-                 SOME_PREFIX(COMMON(disk_log[m], committed), NO_THIRD_KNOWN, m, c), \
-                 NO_THIRD_KNOWN(disk_log[m], m, c)))
-#define JUST_TWO(log, m, c) ( \
-    VOTERS_OF(log) == PAIR(m, c) \
-    && RULE(no_learner, MEMBERS_OF(log) == PAIR(m, c)))
-#define NO_THIRD_KNOWN(log, m, c) ( \
-    JUST_TWO(log, m, c) \
-    && RULE(no_third_met, INCLUDES(PAIR(m, c), MINUS(met[m], REMOVED_IN(log)))))
+#define IS_PARTNER(m, c)  ( \
+    !HAS(ex_partners[m], c) \
+    && JUST_TWO(disk_log[m], m, c) \
+    && SOME_PREFIX(COMMON(disk_log[m], committed), NO_THIRD_KNOWN, m, c))
+#define JUST_TWO(log, m, c)        (VOTERS_OF(log) == PAIR(m, c) && MEMBERS_OF(log) == PAIR(m, c))
+#define NO_THIRD_KNOWN(log, m, c)  (JUST_TWO(log, m, c) && INCLUDES(PAIR(m, c), MINUS(met[m], REMOVED_IN(log))))
 
 /* Member m may acknowledge the entries of leader l, and answer its probes.
  * Code: CatchingUp.may_count_for */
@@ -59,12 +49,11 @@ ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     d_step {
         restart(m);
         if
-        :: kind == EXACT && RULE(merged_exactness, loss[m] != INEXACT) ->
+        :: kind == EXACT && loss[m] != INEXACT ->
             loss[m] = EXACT;
-            if
-            :: RULE(merged_position, UP_TO_DATE(disk_log[m], recorded_end[m])) -> recorded_end[m] = disk_log[m]
-            :: else
-            fi
+            IF UP_TO_DATE(disk_log[m], recorded_end[m]) THEN
+                recorded_end[m] = disk_log[m]
+            END
         :: else ->
             loss[m] = INEXACT;
             recorded_end[m] = NONE
@@ -73,13 +62,13 @@ ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     }
     cut_anywhere(disk_log[m]);
     d_step {
-        /* At worst, an INEXACT record is too old to restore the term and the vote. */
-        if :: RULE(term_restored, kind == INEXACT) -> term[m] = LAST_TERM(disk_log[m]) :: else fi;
-        if :: RULE(vote_restored, kind == INEXACT) -> voted[m] = false :: else fi;
-        /* A candidate has its voters confirm their votes before it leads, so a forgotten vote no longer counts. */
-        EACH_MEMBER(i) {
-            if :: kind == INEXACT -> RULE_DO(votes_confirmed, DROP(votes[i], ONLY(m))) :: else fi
-        }
+        /* At worst, an INEXACT record is too old to restore the term and the vote. A candidate has its voters confirm
+         * their votes before it leads, so a forgotten vote no longer counts. */
+        IF kind == INEXACT THEN
+            term[m] = LAST_TERM(disk_log[m]);
+            voted[m] = false;
+            EACH_MEMBER(i) { DROP(votes[i], ONLY(m)) }
+        END;
         DROP(truncated[m], disk_log[m])
     }
 }
@@ -105,8 +94,8 @@ ACTION(recognise_partner(m, c),
  * Code: CatchingUp.tick, CatchingUp._end, Reads.release */
 ACTION(catch_up(m),
     WHEN loss[m] != INTACT
-    && RULE(caught_up_to_record, UP_TO_DATE(disk_log[m], recorded_end[m]))
-    && RULE(caught_up_by_read, loss[m] == EXACT || COMPLETED_READ(m))
+    && UP_TO_DATE(disk_log[m], recorded_end[m])
+    && (loss[m] == EXACT || COMPLETED_READ(m))
 ) {
     loss[m] = INTACT;
     recorded_end[m] = NONE;
@@ -120,12 +109,10 @@ ACTION(catch_up(m),
 /* Code: CatchingUp.record_voters */
 inline record_log_change(m, previous) {
     truncated[m] = MINUS(UNION(truncated[m], previous), disk_log[m]);
-    RULE_DO(voters_recorded, record_met(m, VOTERS_OF(disk_log[m])));
-    if
-    :: VOTERS_OF(disk_log[m]) == ONLY(m) ->
-        RULE_DO(removal_recorded, ADD(removed[m], MINUS(VOTERS_OF(previous), ONLY(m))))
-    :: else
-    fi;
+    record_met(m, VOTERS_OF(disk_log[m]));
+    IF VOTERS_OF(disk_log[m]) == ONLY(m) THEN
+        ADD(ex_partners[m], MINUS(VOTERS_OF(previous), ONLY(m)))
+    END;
     forget_failed_removals(m)
 }
 
@@ -133,12 +120,12 @@ inline record_log_change(m, previous) {
  * which may come at any time.
  * Code: Recovery.forget_failed_removals */
 inline forget_failed_removals(m) {
-    if :: loss[m] == INTACT -> DROP(removed[m], VOTERS_OF(disk_log[m])) :: else fi
+    IF loss[m] == INTACT THEN DROP(ex_partners[m], VOTERS_OF(disk_log[m])) END
 }
 
 /* Leader l has certainly heard from each member without which it would have no majority. */
 inline record_needed_voters(l, repliers) {
     EACH_MEMBER(i) {
-        if :: !MAJORITY(MINUS(repliers, ONLY(i)), voters[l]) -> record_met(l, ONLY(i)) :: else fi
+        IF !MAJORITY(MINUS(repliers, ONLY(i)), voters[l]) THEN record_met(l, ONLY(i)) END
     }
 }

@@ -5,10 +5,8 @@
  *   confirming.pml  addition 1: a follower's request can prove that the leader was not replaced
  *   losses.pml      addition 2: a member that has lost the end of its log may still vote in two cases
  *
- * The two additions are in the section "Without a probe" of confirming.pml, and in the section "The rules" of
- * losses.pml. On a first reading, stop at the end of these sections.
- *
  * You need not read internal/. It encodes sets as bits, bounds the search, saves states and prints counterexamples.
+ * removals.py takes each condition out of the rules to see what fails.
  * coordinator/consensus/DESIGN.md has the results, and says what the model leaves out.
  *
  * spin runs the actions in every possible order, for all members (m, candidate c, leader l) and terms (t), within the
@@ -30,12 +28,10 @@
  *                                    If another action calls f(m), that just runs x.
  *   inline f(m) { x }                This is a procedure.
  *   if :: a -> x :: else -> y fi     If a, then x, else y. Each `::` begins a branch.
- *   if :: a -> x :: else fi          If a, then x, else nothing.
+ *   IF a THEN x END                  This is the same without an else branch.
  *   (a -> b : c)                     This is C's `a ? b : c`.
  *   d_step { x }                     Read it as x. It tells spin that x makes no choice.
  *   check(property, a)               The property is violated unless a is true.
- *   RULE(name, a), RULE_DO(name, x)  Read them as a and x. A test removes each named condition to see what fails.
- *   RULE_ELSE(name, a, b)            Read it as a. The test that removes this condition uses b instead.
  *
  * "Code:" in a comment names the Python functions that the text below it stands for. */
 

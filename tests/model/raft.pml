@@ -15,7 +15,7 @@ ACTION(campaign(m, t),
     WHEN term[m] < t
     && HAS(EVER_VOTERS(disk_log[m]), m)
     && !CHANGED_SINCE_REMOVAL(disk_log[m], m)
-    && RULE(no_campaign, loss[m] == INTACT)
+    && loss[m] == INTACT
 ) {
     note_term(m, t);
     role[m] = CANDIDATE;
@@ -42,12 +42,10 @@ ACTION(vote(m, c),
 /* Candidate c wins as soon as enough votes are sent: a late win looks like a leader that does nothing for a while.
  * Code: VoteCount.handle_vote, VoteCount._confirm, Core.is_quorum, SyncObj.__onBecomeLeader */
 inline count_votes(c) {
-    if
-    :: MAJORITY(UNION(votes[c], ONLY(c)), voters[c]) ->
+    IF MAJORITY(UNION(votes[c], ONLY(c)), voters[c]) THEN
         check(one_leader_per_term, !HAD_LEADER(term[c]));
-        if :: !HAD_LEADER(term[c]) -> become_leader(c) :: else fi
-    :: else
-    fi
+        IF !HAD_LEADER(term[c]) THEN become_leader(c) END
+    END
 }
 
 inline become_leader(c) {
@@ -62,23 +60,19 @@ inline become_leader(c) {
 
 /* Code: Dispatcher._note_term, Core.follow_term */
 inline note_term(m, t) {
-    if
-    :: t > term[m] ->
+    IF t > term[m] THEN
         step_down(m);
         term[m] = t;
         voted[m] = false
-    :: else
-    fi
+    END
 }
 
 /* Code: Core._step_down, Replica.leadership_ends */
 inline step_down(m) {
-    if
-    :: role[m] == LEADER ->
+    IF role[m] == LEADER THEN
         EACH_MEMBER(i) { DROP(acked[i], OF_TERM(term[m])) }
         cancel_probes(term[m])
-    :: else
-    fi;
+    END;
     role[m] = FOLLOWER;
     voters[m] = NONE;
     votes[m] = NONE
@@ -107,7 +101,7 @@ ACTION(propose(l), WHEN role[l] == LEADER) {
 #define OWES_ACK(m, t) ( \
     STILL_LED(t) \
     && !EMPTY(UNACKNOWLEDGED(m, t)) \
-    && RULE(no_acknowledgement, COUNTS_FOR(m, leader[t])))
+    && COUNTS_FOR(m, leader[t]))
 
 /* AppendEntries: member m syncs one more entry from the leader of term t, drops conflicting entries, and acknowledges.
  * That leader may be long gone. A leader syncs its own log by this action too, so followers can be ahead of its disk.
@@ -120,15 +114,13 @@ ACTION(append_entries(m, t),
 ) {
     note_term(m, t);
     record_met(m, ONLY(leader[t]));
-    if :: role[m] == CANDIDATE -> step_down(m) :: else fi;
-    if
-    :: !EMPTY(MISSING(m, t)) ->
+    IF role[m] == CANDIDATE THEN step_down(m) END;
+    IF !EMPTY(MISSING(m, t)) THEN
         old_log = disk_log[m];
         disk_log[m] = THROUGH(leader_log[t], FIRST(MISSING(m, t)));
         record_log_change(m, old_log)
-    :: else
-    fi;
-    if :: OWES_ACK(m, t) -> ADD(acked[m], UNACKNOWLEDGED(m, t)) :: else fi
+    END;
+    IF OWES_ACK(m, t) THEN ADD(acked[m], UNACKNOWLEDGED(m, t)) END
 }
 
 #define NEXT_TO_COMMIT(l)    FIRST(UNCOMMITTED(term[l]))
@@ -140,7 +132,7 @@ ACTION(advance_commit(l),
     WHEN role[l] == LEADER
     && NEXT_TO_COMMIT(l) != NONE
     && MAJORITY(THOSE(HAS_ACKED, NEXT_TO_COMMIT(l)), voters[l])
-    && RULE(removal_synced, voters[l] != ONLY(l) || INCLUDES(disk_log[l], CHANGES_IN(LOG_OF(l))))
+    && (voters[l] != ONLY(l) || INCLUDES(disk_log[l], CHANGES_IN(LOG_OF(l))))
 ) {
     entry = NEXT_TO_COMMIT(l);
     record_needed_voters(l, THOSE(HAS_ACKED, entry));

@@ -1,4 +1,4 @@
-"""The bounds of each search of the model, and what must happen if a condition is removed from the rules."""
+"""The bounds of each search of the model."""
 
 from __future__ import annotations
 
@@ -83,43 +83,3 @@ SEARCHES = {
         5, terms=2, writes=1, losses=1, records=INEXACT, settled=True, damaged=(1,), candidates=(2,)
     ),
 }
-
-LEADER, COMMITS = "one_leader_per_term", "commits_survive"
-READS, RENEWALS = "reads_are_current", "renewals_precede_elections"
-
-REMOVALS: dict[str, tuple[str, str | None]] = {
-    "same_term": ("restarts", RENEWALS),
-    "no_op_committed": ("restarts", READS),
-    "asker_votes": ("learner", READS),
-    "two_are_a_majority": ("learner", READS),
-    "leader_votes": ("four voters", READS),
-    "newest_voters": ("learner", None),
-    "term_unchanged": ("restarts", RENEWALS),
-    "asker_intact": ("loss", READS),
-    "term_restored": ("loss", READS),
-    "vote_restored": ("loss", LEADER),
-    "no_campaign": ("loss", COMMITS),
-    "record_exact": ("loss", COMMITS),
-    "record_reached": ("loss", COMMITS),
-    "terms_compared": ("loss in three terms", COMMITS),
-    "own_log_reached": ("loss", COMMITS),
-    "merged_position": ("two losses", COMMITS),
-    "merged_exactness": ("two losses", COMMITS),
-    "only_two": ("loss", COMMITS),
-    "two_in_committed_set": ("shrinking to two", COMMITS),
-    "two_in_newest_set": ("growing pair", None),
-    "no_learner": ("growing pair", None),
-    "no_third_met": ("growing pair", COMMITS),
-    "voters_recorded": ("growing pair", COMMITS),
-    "removal_recorded": ("shrinking to one", COMMITS),
-    "removal_synced": ("shrinking to one", COMMITS),
-    "caught_up_to_record": ("loss", COMMITS),
-    "caught_up_by_read": ("loss", COMMITS),
-    "no_probe_answer": ("loss", READS),
-    "no_acknowledgement": ("loss", COMMITS),
-    "match_forgotten": ("five voters", COMMITS),
-    "one_of_two_voters": ("loss", READS),
-    "voters_settled": ("shrinking to two", READS),
-    "votes_confirmed": ("five voters", COMMITS),
-}
-"""For each condition, a search and the property that fails in it without the condition, or None if none fails."""

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.model.counterexample import describe
+from tests.model.removals import REMOVALS, Removal
 from tests.model.searches import Bounds
 
 FOLDER = Path(__file__).parent
 SOURCE = "\n".join(path.read_text() for path in sorted(FOLDER.rglob("*.pml")))
 CODE = re.sub(r"/\*.*?\*/", "", SOURCE, flags=re.DOTALL)
-CONDITIONS = set(re.findall(r"(?<!#define )\bRULE(?:_DO|_ELSE)?\((\w+),", CODE))
+RULES = ("raft.pml", "confirming.pml", "losses.pml")
 PROPERTIES = set(re.findall(r"(?<!#define )\bcheck\((\w+),", CODE))
 
 
@@ -30,12 +32,20 @@ class Outcome(NamedTuple):
     """A description of the search, and of all steps up to and including the violation."""
 
 
-def macros(bounds: Bounds, without: str | None, only: str | None) -> dict[str, int]:
+def rules_without(removal: Removal) -> dict[str, str]:
+    """Returns the text of each file of rules, with one condition removed."""
+    pattern = re.compile(r"[\s\\]+".join(map(re.escape, removal.text.split())))
+    rules = {name: (FOLDER / name).read_text() for name in RULES}
+    count = sum(len(pattern.findall(text)) for text in rules.values())
+    assert count == 1, f"{removal.text!r} occurs {count} times in the rules"
+    return {name: pattern.sub(removal.replacement, text) for name, text in rules.items()}
+
+
+def macros(bounds: Bounds, only: str | None) -> dict[str, int]:
     values = {"MEMBERS": bounds.voters + bounds.learners + bounds.spares}
     assert values["MEMBERS"] <= 5 and bounds.terms <= 3, "the bit masks of the model are too small"
     for name, value in bounds._asdict().items():
         values[name.upper()] = sum(1 << m for m in value) if isinstance(value, tuple) else value
-    values |= {f"WITHOUT_{name}": name == without for name in CONDITIONS}
     return values | {f"CHECK_{name}": only in (None, name) for name in PROPERTIES}
 
 
@@ -60,8 +70,12 @@ def search(
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    lines = [f"#define {name} {value:d}" for name, value in macros(bounds, without, only).items()]
-    (folder / "search.pml").write_text("\n".join([*lines, f'#include "{FOLDER}/main.pml"', ""]))
+    shutil.copytree(FOLDER, folder, dirs_exist_ok=True)
+    if without:
+        for name, text in rules_without(REMOVALS[without]).items():
+            (folder / name).write_text(text)
+    lines = [f"#define {name} {value:d}" for name, value in macros(bounds, only).items()]
+    (folder / "search.pml").write_text("\n".join([*lines, '#include "main.pml"', ""]))
     run("spin -a search.pml")
     # All actions use global variables, so partial order reduction would gain nothing. States are stored in full.
     options = f"-DSAFETY -DNOREDUCE -DNOFAIR -DNOCOMP -DMEMLIM={memory_mib_max}"

@@ -7,8 +7,9 @@ import re
 
 from pysyncobj import SyncObj
 
-from tests.model.searches import REMOVALS, SEARCHES
-from tests.model.spin import CONDITIONS, FOLDER, PROPERTIES, SOURCE
+from tests.model.removals import REMOVALS
+from tests.model.searches import SEARCHES
+from tests.model.spin import FOLDER, PROPERTIES, SOURCE, rules_without
 
 SERVER = FOLDER.parents[1] / "coordinator"
 
@@ -46,13 +47,17 @@ def test_each_action_names_its_functions_and_reports_that_it_is_reached() -> Non
     assert [action for action in actions if f'"{action}")' not in SOURCE] == []
 
 
-def test_each_condition_is_removed_and_each_property_can_fail() -> None:
-    assert set(REMOVALS) == CONDITIONS
-    assert {expected for _, expected in REMOVALS.values() if expected} == PROPERTIES
+def test_each_removal_changes_the_rules_in_its_own_way() -> None:
+    variants = {tuple(rules_without(each).values()) for each in REMOVALS.values()}
+    assert len(variants) == len(REMOVALS)
+
+
+def test_each_property_is_expected_to_fail_without_some_condition() -> None:
+    assert {each.violated for each in REMOVALS.values() if each.violated} == PROPERTIES
 
 
 def test_the_design_page_has_the_bounds_and_the_effects_of_the_removals() -> None:
     bounds = {name: row[0] for name, row in design_table("search").items()}
     assert bounds == {name: each.describe() for name, each in SEARCHES.items()}
     effects = {name: row[-1] for name, row in design_table("condition").items()}
-    assert effects == {name: expected or "none" for name, (_, expected) in REMOVALS.items()}
+    assert effects == {name: each.violated or "none" for name, each in REMOVALS.items()}

@@ -8,7 +8,8 @@ import shutil
 
 import pytest
 
-from tests.model.searches import REMOVALS, SEARCHES, Bounds
+from tests.model.removals import REMOVALS
+from tests.model.searches import SEARCHES, Bounds
 from tests.model.spin import SOURCE, IncompleteSearch, search
 from tests.model.test_references import design_table
 
@@ -40,11 +41,11 @@ def test_each_action_and_situation_is_reached(outcome_of) -> None:
 
 @pytest.mark.parametrize("condition", REMOVALS)
 def test_removing_a_condition_has_the_documented_effect(condition: str, tmp_path) -> None:
-    name, expected = REMOVALS[condition]
-    outcome = search(tmp_path, SEARCHES[name], condition, expected)
+    removal = REMOVALS[condition]
+    outcome = search(tmp_path, SEARCHES[removal.search], condition, removal.violated)
     print(f"\n{outcome.counterexample}")
-    assert outcome.violated == expected
-    assert bool(outcome.counterexample) == bool(expected)
+    assert outcome.violated == removal.violated
+    assert bool(outcome.counterexample) == bool(removal.violated)
 
 
 def test_a_counterexample_names_its_search_and_ends_with_the_failing_step(tmp_path) -> None:

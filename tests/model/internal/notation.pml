@@ -5,16 +5,12 @@
 #define ACTION(call, guard)  inline await_##call { ((EXPLORE_##call) && (guard)) } inline call
 #define WHEN
 
-/* spin.py defines each WITHOUT_... and CHECK_... as 0 or 1. PICK expands that flag before PICK_BY pastes it. */
-#define RULE(name, condition)     (PICK(WITHOUT_##name, (condition), true))
-#define RULE_ELSE(name, a, b)     (PICK(WITHOUT_##name, a, b))
-#define RULE_DO(name, statement)  PICK(WITHOUT_##name, statement, skip)
-#define PICK(flag, a, b)     PICK_BY(flag, a, b)
-#define PICK_BY(flag, a, b)  PICK_##flag(a, b)
-#define PICK_0(a, b)  a
-#define PICK_1(a, b)  b
+#define IF    if ::
+#define THEN  ->
+#define END   :: else fi
 
-/* The search stops at the end of the violating step, so that a counterexample describes that step in full. */
+/* spin.py defines each CHECK_... as 0 or 1.
+ * The search stops at the end of the violating step, so that a counterexample describes that step in full. */
 #define check(property, holds) \
     if :: CHECK_##property && !(holds) -> violated = true; printf("violates: "); printf(#property); printf("\n") \
     :: else fi
