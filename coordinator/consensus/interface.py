@@ -138,6 +138,14 @@ class Capture(Protocol):
         """
         ...
 
+    def supplement(self) -> bytes:
+        """Encodes data that the snapshot carries beside the replicated state. Called on any thread.
+
+        The supplement may differ between members. Earlier releases ignore it and write none, so the application must
+        work without it.
+        """
+        ...
+
     def release(self) -> None:
         """Releases the memory of this view of the state. Idempotent."""
         ...
@@ -159,8 +167,8 @@ class Application(Protocol):
         """Returns a view of the state after the last applied entry. Must be quick. The caller releases the view."""
         ...
 
-    def prepare(self, slices: Iterable[bytes]) -> object:
-        """Decodes the encoded parts of a `Capture` of any member. Called on another thread.
+    def prepare(self, slices: Iterable[bytes], supplement: bytes = b"") -> object:
+        """Decodes the encoded parts and the supplement of a `Capture` of any member. Called on another thread.
 
         Does not change the current state. Raises DamageError if `slices` are not the encoded parts of a `Capture`.
         """

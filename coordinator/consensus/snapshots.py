@@ -5,10 +5,12 @@ of slices, and a trailer (magic, BLAKE2b-128 of everything before it). A slice i
 as `u32 length | bytes`. The file is written under a temporary name, synced and renamed, and used only after the whole
 file was checked. Only the newest file is used.
 
-The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that contains the log checksums, which are
-fingerprints of selected log entries (`log_checksums.py`). With these checksums, the recovery tools can tell whether a
-backup and another copy of the data come from the same log. Zstandard's decoders skip that frame, so every release reads
-the file.
+The stream may begin with two skippable frames (RFC 8878, section 3.1.2). Zstandard's decoders skip them, so every
+release reads the file. Each frame is optional, and has a magic number of its own:
+
+1. The log checksums, which are fingerprints of selected log entries (`log_checksums.py`). With these checksums, the
+   recovery tools can tell whether a backup and another copy of the data come from the same log.
+2. The compressed supplement: data of the application that is not part of the replicated state (`Capture.supplement`).
 """
 
 from __future__ import annotations
@@ -52,7 +54,8 @@ _REMOVAL_STEP = 16 * MIB
 Removing 2 GiB at once would delay the syncs of the Raft log by 0.2 s.
 """
 _SKIPPABLE = struct.Struct("<II")
-_SKIPPABLE_MAGIC = 0x184D2A50
+_LOG_CHECKSUMS_MAGIC = 0x184D2A50
+_SUPPLEMENT_MAGIC = 0x184D2A51
 _PREFIX = "snapshot-"
 _UNFINISHED = "snapshot.new"
 _RECEIVED = "snapshot.incoming"
@@ -113,10 +116,13 @@ class SnapshotStore:
         return sorted(name for name in self._disk.names() if name.startswith(_PREFIX))
 
     def begin(
-        self, description: Description, log_checksums: Sequence[Fingerprint] = ()
+        self,
+        description: Description,
+        log_checksums: Sequence[Fingerprint] = (),
+        supplement: bytes = b"",
     ) -> SnapshotWriter:
         """Returns a writer for a new snapshot, which exists once the writer's `finish` has returned. Raises OSError."""
-        return SnapshotWriter(self._disk, description, log_checksums)
+        return SnapshotWriter(self._disk, description, log_checksums, supplement)
 
     def write(
         self,
@@ -133,6 +139,16 @@ class SnapshotStore:
     def slices(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yields the slices as they were written. Raises DamageError or OSError."""
         return self._slices(snapshot.name, snapshot.size)
+
+    def supplement(self, snapshot: Snapshot) -> bytes:
+        """Returns the supplement as it was written; empty if the file has none. Raises DamageError or OSError."""
+        frame = self._skippable_frame(
+            snapshot.name, snapshot.size, _SUPPLEMENT_MAGIC, _SLICE_SIZE_BYTES_MAX
+        )
+        try:
+            return zstandard.decompress(frame) if frame else b""
+        except zstandard.ZstdError as error:
+            raise _damage(snapshot.name, str(error)) from None
 
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
         """Like `slices`, but for a file that has failed `check`. The content of the slices may be wrong."""
@@ -153,7 +169,7 @@ class SnapshotStore:
     def rewritten(self, snapshot: Snapshot, change: Rewrite) -> Iterator[bytes]:
         """Yields the bytes of a copy of the snapshot whose slices have been passed through `change`.
 
-        Raises DamageError or OSError.
+        The copy has no supplement. Raises DamageError or OSError.
         """
         # Check the original first, because the copy's new checksum would hide any damage.
         self.check(snapshot.name)
@@ -231,26 +247,47 @@ class SnapshotStore:
         return Snapshot(name, description, size, self._log_checksums(name, size))
 
     def _log_checksums(self, name: str, file_size: int) -> tuple[Fingerprint, ...]:
-        reader = _FileReader(self._disk, name, file_size)
-        magic, size = _SKIPPABLE.unpack(
-            (reader.read(_SKIPPABLE.size) or b"").ljust(_SKIPPABLE.size)
+        frame = self._skippable_frame(
+            name, file_size, _LOG_CHECKSUMS_MAGIC, _DESCRIPTION_SIZE_BYTES_MAX
         )
-        if magic != _SKIPPABLE_MAGIC or size > _DESCRIPTION_SIZE_BYTES_MAX:
-            return ()
-        return tuple(decode_log_checksums(reader.read(size) or b""))
+        return tuple(decode_log_checksums(frame)) if frame else ()
+
+    def _skippable_frame(
+        self, name: str, file_size: int, wanted_magic: int, size_max: int
+    ) -> bytes:
+        """Returns the content of a skippable frame; empty if the file lacks it, or if it exceeds `size_max`."""
+        reader = _FileReader(self._disk, name, file_size)
+        for _ in range(2):
+            header = reader.read(_SKIPPABLE.size) or b""
+            magic, size = _SKIPPABLE.unpack(header.ljust(_SKIPPABLE.size))
+            if magic == wanted_magic and size <= size_max:
+                return reader.read(size) or b""
+            if magic != _LOG_CHECKSUMS_MAGIC:
+                break
+            reader.skip(size)
+        return b""
 
 
 class _Encoder:
     """Encodes the parts of a snapshot file: the header, the slices, and the end with the trailer."""
 
-    def __init__(self, description: Description, log_checksums: Sequence[Fingerprint] = ()) -> None:
+    def __init__(
+        self,
+        description: Description,
+        log_checksums: Sequence[Fingerprint] = (),
+        supplement: bytes = b"",
+    ) -> None:
         self._digest = new_digest()
         self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
         about = msgspec.msgpack.encode(description)
         self.header = self._hashed(HEADER.pack(FILE_MAGIC, FORMAT_VERSION, len(about)) + about)
         if log_checksums:
-            marks = msgspec.msgpack.encode(log_checksums)
-            self.header += self._hashed(_SKIPPABLE.pack(_SKIPPABLE_MAGIC, len(marks)) + marks)
+            self._add_skippable_frame(_LOG_CHECKSUMS_MAGIC, msgspec.msgpack.encode(log_checksums))
+        if supplement:
+            self._add_skippable_frame(_SUPPLEMENT_MAGIC, zstandard.compress(supplement, level=1))
+
+    def _add_skippable_frame(self, magic: int, content: bytes) -> None:
+        self.header += self._hashed(_SKIPPABLE.pack(magic, len(content)) + content)
 
     def add(self, piece: bytes) -> bytes:
         return self._hashed(self._compressor.compress(SLICE.pack(len(piece)) + piece))
@@ -268,12 +305,16 @@ class SnapshotWriter:
     """Writes one snapshot under a temporary name. Not thread-safe; all methods may raise OSError."""
 
     def __init__(
-        self, disk: Disk, description: Description, log_checksums: Sequence[Fingerprint]
+        self,
+        disk: Disk,
+        description: Description,
+        log_checksums: Sequence[Fingerprint],
+        supplement: bytes,
     ) -> None:
         self._disk = disk
         self._description = description
         self._log_checksums = tuple(log_checksums)
-        self._encoder = _Encoder(description, log_checksums)
+        self._encoder = _Encoder(description, log_checksums, supplement)
         self._pending = bytearray()
         self._size = 0
         self._unsynced = 0
@@ -332,6 +373,9 @@ class _FileReader(io.RawIOBase):
 
     def readable(self) -> bool:
         return True
+
+    def skip(self, size: int) -> None:
+        self._offset = min(self._offset + size, self._end)
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # a narrower buffer type
         size = min(len(buffer), self._end - self._offset)

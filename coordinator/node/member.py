@@ -747,8 +747,11 @@ class MemberNode:
         self._snapshot_downloads.note(self._consensus.status.applied_index)
         return self.state.capture()
 
-    def prepare(self, slices: Iterable[bytes]) -> object:
-        return StateMachine.prepare(slices, self.state.get if self.state.key_count else None)
+    def prepare(self, slices: Iterable[bytes], supplement: bytes = b"") -> object:
+        existing = self.state.get if self.state.key_count else None
+        prepared = StateMachine.prepare(slices, existing)
+        prepared.ended_ttls.load(supplement)
+        return prepared
 
     def restore(self, index: int, term: int, prepared: object) -> None:
         assert isinstance(prepared, Prepared)

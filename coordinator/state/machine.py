@@ -449,8 +449,7 @@ class StateMachine:
 
     def ended_ttl(self, id: int) -> EndedTtl | None:
         """Returns what this member remembers of an ended session that gave keys a TTL."""
-        # A snapshot from the leader may have brought the session back.
-        return None if id in self._sessions else self._ended_ttls.get(id)
+        return self._ended_ttls.get(id)
 
     def has_result(self, request: RequestId) -> bool:
         """Returns whether the result of a numbered write is stored."""
@@ -474,7 +473,7 @@ class StateMachine:
 
         The capture holds on to memory until it has been read to its end or is released.
         """
-        return Capture(self.freeze())
+        return Capture(self.freeze(), self._ended_ttls)
 
     def freeze(self) -> FrozenState:
         """Returns the current state, to be read in pages. It holds on to memory until it is released."""
@@ -515,6 +514,7 @@ class StateMachine:
         """
         self._replaced.add(self._keyspace, self._sessions, self.accounts, self.archive)
         head, self._keyspace, self._sessions, self.accounts, self.archive = prepared.take()
+        self._ended_ttls = prepared.ended_ttls
         self._cluster_id, self._leader_term = head.cluster_id, head.leader_term
         self._version, self.time = head.version, StampTime(head.time_ms, head.set_back)
         self.alarms = head.alarms

@@ -30,6 +30,7 @@ import msgspec
 from coordinator.errors import DamageError, NewerFormat
 from coordinator.state.accounts import Accounts, Record, stored_account
 from coordinator.state.archive import ROOTS, Archive, Gap, OldVersion
+from coordinator.state.ended_ttls import EndedTtls
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
 from coordinator.state.keyspace import FIRST_REVISION, Keyspace
 from coordinator.state.model import (
@@ -160,8 +161,9 @@ class Capture:
     It is read in parts: the event loop takes each part in about a millisecond, and another thread encodes it.
     """
 
-    def __init__(self, state: FrozenState) -> None:
+    def __init__(self, state: FrozenState, ended_ttls: EndedTtls) -> None:
         self._state = state
+        self._encode_ended_ttls = ended_ttls.capture()
         self._parts: Iterator[Part] | None = _parts(state)
 
     def read(self) -> Part | None:
@@ -176,6 +178,10 @@ class Capture:
         if part is None:
             self.release()
         return part
+
+    def supplement(self) -> bytes:
+        """Encodes the ended sessions of keys with a TTL, which are stored beside the stream. May run on any thread."""
+        return self._encode_ended_ttls()
 
     def release(self) -> None:
         """Ends reading, and lets the state machine free what it kept for this capture. Idempotent."""
@@ -381,6 +387,8 @@ class Prepared:
 
     def __init__(self, parts: StateParts) -> None:
         self._parts: StateParts | None = parts
+        self.ended_ttls = EndedTtls()
+        """Empty, unless the caller loads the snapshot's supplement into it."""
 
     def take(self) -> StateParts:
         """Returns the components of the state. Works only once, as two state machines must not share them."""

@@ -41,9 +41,9 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
     Restored keys get their ZooKeeper ACLs, Consul flags and sessions back. Locks, and keys whose session has ended, are
-    not restored. A key with a TTL is restored if it was deleted less than one TTL ago, and its TTL then starts over. A
-    node remembers only a limited number of these TTLs, and may forget them at a restart; a key whose TTL is forgotten
-    is not restored.
+    not restored. A key with a TTL is restored if it was deleted less than one TTL ago, and its TTL then starts over.
+    The cluster remembers the last 20,000 TTLs of deleted or overwritten keys; a key whose TTL is forgotten is not
+    restored.
 
     If a later revision has changed a key again, the command leaves that key as it is, reports it, and exits with 1. If
     any key can't be restored, the command deletes none of the keys that the revision created, so that undoing a move

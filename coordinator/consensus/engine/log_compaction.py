@@ -392,7 +392,9 @@ class LogCompaction:
         # came from a leader, it is the only source of checksums for entries that this member has never had.
         inherited = self.newest.log_checksums if self.newest is not None else ()
         log_checksums = self._journal.log_checksums.up_to(description.index, inherited)
-        writer = await self._on_thread(self._store.begin, description, log_checksums)
+        writer = await self._on_thread(
+            lambda: self._store.begin(description, log_checksums, capture.supplement())
+        )
         size = 0
         try:
             while not self._cancelled and (encode := capture.read()) is not None:

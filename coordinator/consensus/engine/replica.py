@@ -245,9 +245,7 @@ class Replica:
         """Restores the snapshot and applies the committed entries after it. Raises OSError or DamageError."""
         newest = self.storage.newest
         if newest is not None:
-            slices = self.log_compaction.measured(self.storage.snapshots.slices(newest))
-            prepared = self.application.prepare(slices)
-            self.application.restore(newest.index, newest.term, prepared)
+            self.application.restore(newest.index, newest.term, self._prepare(newest))
             self.core.adopt_snapshot(newest.index, newest.term)
             self.log_compaction.newest = newest
         self.applier.apply_all()
@@ -503,11 +501,16 @@ class Replica:
         if self.settings.this.id in self.history.newest.removed:
             raise MemberRemoved
 
+    def _prepare(self, snapshot: Snapshot) -> object:
+        """Reads and decodes a snapshot for `Application.restore`. Blocks, and raises OSError or DamageError."""
+        store = self.storage.snapshots
+        slices = self.log_compaction.measured(store.slices(snapshot))
+        return self.application.prepare(slices, store.supplement(snapshot))
+
     async def _install(self, snapshot: Snapshot) -> None:
         """Replaces the state and the log by the leader's snapshot, if its index is above this member's commit index."""
         if not self.ended and snapshot.index > self.core.commit_index:
-            slices = self.log_compaction.measured(self.storage.snapshots.slices(snapshot))
-            prepared = await self.background.run(self.application.prepare, slices)
+            prepared = await self.background.run(self._prepare, snapshot)
             # Newer entries may have been committed meanwhile.
             if not self.ended and snapshot.index > self.core.commit_index:
                 self.application.restore(snapshot.index, snapshot.term, prepared)

@@ -176,10 +176,10 @@ async def test_a_snapshot_that_becomes_obsolete_while_it_is_read_changes_nothing
         reading, read = threading.Event(), threading.Event()
         prepare = stage.application.prepare
 
-        def prepare_slowly(slices: Iterable[bytes]) -> object:
+        def prepare_slowly(slices: Iterable[bytes], supplement: bytes) -> object:
             reading.set()
             read.wait(10)
-            return prepare(slices)
+            return prepare(slices, supplement)
 
         stage.application.prepare = prepare_slowly  # type: ignore[method-assign]  # for this one
         await leader.send_all()

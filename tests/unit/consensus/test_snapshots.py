@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from coordinator.consensus import snapshots
+from coordinator.consensus.log_checksums import Fingerprint
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import (
     Description,
@@ -48,6 +49,21 @@ def test_slices_are_read_as_they_were_written() -> None:
     assert written.size == disk.size(written.name)
     assert newest_of(disk) == written
     assert written.description.member_set == MEMBERS
+
+
+@pytest.mark.parametrize("checksums", [(), (Fingerprint(5, 3, 77),)])
+@pytest.mark.parametrize("size", [0, 1, 600_000])
+def test_each_optional_frame_is_read_with_and_without_the_other(checksums, size) -> None:
+    supplement = random.Random(size).randbytes(size)
+    disk = FaultDisk()
+    store = SnapshotStore(disk)
+    writer = store.begin(describe(42), checksums, supplement)
+    for piece in slices_of(42):
+        writer.add(piece)
+    writer.finish()
+    found = newest_of(disk)
+    assert found.log_checksums == checksums
+    assert store.supplement(found) == supplement
 
 
 def test_a_snapshot_without_slices() -> None:

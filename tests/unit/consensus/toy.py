@@ -28,6 +28,9 @@ class ToyCapture:
         self._start += 50
         return partial(msgspec.msgpack.encode, part) if part else None
 
+    def supplement(self) -> bytes:
+        return b""
+
     def release(self) -> None:
         self.released = True
 
@@ -72,7 +75,7 @@ class ToyApplication:
             yield encode()
         capture.release()
 
-    def prepare(self, slices: Iterable[bytes]) -> object:
+    def prepare(self, slices: Iterable[bytes], supplement: bytes = b"") -> object:
         applied: list[Applied] = []
         try:
             for piece in slices:

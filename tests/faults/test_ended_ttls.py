@@ -1,0 +1,65 @@
+"""A deleted key with a TTL can be restored by a node that knows of the deletion only from a snapshot."""
+
+from __future__ import annotations
+
+import pytest
+
+from coordinator_client import aio
+from tests.faults import releases
+from tests.faults.fleet import Fleet
+from tests.faults.upgrade import (
+    SMALL_JOURNAL,
+    TIMEOUT_S,
+    check_data_equal,
+    coordctl,
+    miss_entries,
+    switch,
+)
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
+
+
+@pytest.fixture
+async def fleet(tmp_path):
+    async with Fleet(tmp_path / "fleet", 3, proxied=False, environment=SMALL_JOURNAL) as fleet:
+        await fleet.start()
+        await fleet.wait_leader()
+        yield fleet
+
+
+async def put_and_delete(fleet, key):
+    """Puts a key with a TTL, and returns the revision that deletes it."""
+    await coordctl(fleet, "put", key, "value", "--ttl", "3600")
+    async with aio.connect(fleet.endpoints, timeout_s=TIMEOUT_S) as client:
+        assert (await client.get(key)).session
+        return (await client.delete(key)).revision
+
+
+async def test_undo_after_catching_up_and_after_a_crash_of_all_nodes(fleet):
+    async def undo_at(number, revision):
+        return await coordctl(
+            fleet, "undo", str(revision), "--endpoints", fleet.endpoints[number - 1]
+        )
+
+    await fleet.stop(3)
+    deletions = [await put_and_delete(fleet, f"/job/{n}") for n in range(4)]
+    await miss_entries(fleet, 3)
+    assert "1 created" in await undo_at(3, deletions.pop())
+
+    await fleet.kill(*fleet.numbers)
+    await fleet.start()
+    await fleet.wait_leader()
+    for number in fleet.numbers:
+        assert "1 created" in await undo_at(number, deletions.pop())
+
+
+async def test_a_release_without_supplements_reads_a_snapshot_that_has_one(fleet, tmp_path):
+    old = releases.unpack(releases.V0_5_0, tmp_path / "old")
+    if old is None:
+        pytest.skip(f"the history does not contain {releases.V0_5_0}")
+    await put_and_delete(fleet, "/job")
+    fleet.sources[3] = old
+    await miss_entries(fleet, 3)
+    await switch(fleet, 1, old)
+    await check_data_equal(fleet)
+    await fleet.wait_digests_equal()
