@@ -210,7 +210,9 @@ class NoInstance(CoordinatorError):
 
 
 class NotUsableHere(CoordinatorError, RuntimeError):
-    """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
+    """A client, session, lock or similar object was used outside the process or event loop that it belongs to.
+
+    The error is also raised if gRPC can't work in this process. In both cases, the call has changed nothing.
 
     This error also protects your real clusters from tests: it is raised if a test that uses one of Coordinator's pytest
     fixtures calls a real cluster. A cluster counts as real if `connect()` without arguments could find it outside the

@@ -27,9 +27,10 @@ class CacheChange:
     kv: KeyValue | None
     """The current key and value; None if the key was deleted."""
     prev: KeyValue | None
-    """The previous key and value, as last reported to the code that gets this change.
+    """The key and value before this change; None if the key is new.
 
-    It is None if the key is new to that code.
+    If several changes were merged because your iterator or callback fell behind, this is the state before the first of
+    them. `prev` is also None in the changes with which `Cache.changes` first reports the existing keys.
     """
     revision: int
     """The revision of the cache after the change."""

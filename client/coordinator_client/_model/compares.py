@@ -195,14 +195,20 @@ class Key:
 
 
 class Prefix(Key):
-    """Every key that starts with `prefix`; an empty prefix means all keys."""
+    """Builds a transaction's conditions on all keys that start with a prefix, such as `Prefix("/a/").version == 1`.
+
+    A comparison must hold for each of these keys. An empty prefix means all keys.
+    """
 
     def __init__(self, prefix: str | bytes) -> None:
         self.selector = selector(prefix, prefix=True)
 
 
 class Span(Key):
-    """Every key in the half-open range [start, end)."""
+    """Builds a transaction's conditions on all keys in a range, such as `Span("/a", "/c").version == 1`.
+
+    The range includes its start (`/a`), but not its end (`/c`). A comparison must hold for each key in the range.
+    """
 
     def __init__(self, start: str | bytes, end: str | bytes) -> None:
         self.selector = selector(start, range_end=end)

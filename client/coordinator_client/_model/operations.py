@@ -89,7 +89,7 @@ def put_fields(
 
 @dataclass(frozen=True)
 class Get:
-    """Reads one key. Returns a KeyValue, or None."""
+    """A transaction operation that reads one key. Its result is a KeyValue, or None if the key does not exist."""
 
     key: str | bytes
 
@@ -100,7 +100,7 @@ class Get:
 
 @dataclass(frozen=True)
 class Range:
-    """Reads many keys. Returns a RangeResult."""
+    """A transaction operation that reads many keys, like `Client.range`. Its result is a RangeResult."""
 
     key: str | bytes
     prefix: bool = False
@@ -121,7 +121,7 @@ class Range:
 
 @dataclass(frozen=True)
 class Delete:
-    """Deletes one key or many. Returns a DeleteResult."""
+    """A transaction operation that deletes one key or many, like `Client.delete`. Its result is a DeleteResult."""
 
     key: str | bytes
     prefix: bool = False

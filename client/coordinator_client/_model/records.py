@@ -59,7 +59,7 @@ class Alarm:
     """The kind of the problem.
 
     It is one of `diverged`, `disagreement`, `forked-history`, `shrunk-log`, `clone`, `space-quota`, `disk`,
-    `raised-no-space` and `raised-corrupt`.
+    `raised-no-space` and `raised-corrupt`. docs/operate/monitoring.md explains the alarms.
     """
     member_id: int
     """The id of the member with the problem; 0 if the problem concerns the whole cluster."""
@@ -119,7 +119,10 @@ class MemberStatus:
     staleness_s: float | None = None
     """How many seconds ago the member was last up to date, with all committed entries applied; None if unknown."""
     trouble: str = ""
-    """The member's health condition, such as `disk-hangs` or `cut-off`; empty if nothing is wrong."""
+    """Why the member is unhealthy, such as `disk-hangs` or `cut-off`; empty if nothing is wrong.
+
+    docs/operate/monitoring.md explains the values.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,9 +22,10 @@ class Ejection:
     failures: int = 5
     """The number of failed calls in a row after which the balancer stops calling an instance for a while."""
     pause_s: float = 10.0
-    """How long an ejection lasts.
+    """How many seconds an instance gets no calls when it is first ejected.
 
-    If the instance fails again right afterwards, the next ejection lasts twice as long, then three times, and so on.
+    If the instance fails again right after each ejection, the second ejection lasts twice `pause_s`, the third lasts
+    three times `pause_s`, and so on, up to `pause_s_max`.
     """
     pause_s_max: float = 300.0
     share_max: float = 0.5
