@@ -23,7 +23,8 @@ Key = Annotated[bytes, Meta(description="Selects only this key.")]
 Service = Annotated[
     str,
     Meta(
-        description="Selects all keys in which the service catalog stores the service with this name."
+        description="The name of a service. Selects all keys below `/services/NAME/`, which store the service "
+        "and its instances."
     ),
 ]
 AtRevision = Annotated[

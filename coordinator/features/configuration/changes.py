@@ -252,7 +252,12 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
     means 0 and omitted `labels` mean no labels, even during a rollout.
     """
 
-    key: DocumentKey
+    key: Annotated[
+        str,
+        Meta(
+            description="The key of the configuration document to roll out, such as `/config/orders/prod.yaml`."
+        ),
+    ]
     value: (
         Annotated[
             str,
@@ -281,7 +286,8 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
             dict[str, str],
             Meta(
                 description="Running programs that have all these labels get the document's next version, regardless "
-                "of `percent`."
+                "of `percent`. A program declares its labels in the argument `instance_labels` of the Python client's "
+                "`client.config`."
             ),
         ]
         | UnsetType

@@ -47,8 +47,8 @@ class Application(Struct, kw_only=True):
     documents: Annotated[
         int,
         Meta(
-            description="The number of the application's configuration keys that the user may read. Each key holds a "
-            "document, a file or a single value."
+            description="The number of the application's configuration keys that the user may read. Each key holds "
+            "a document of properties (such as YAML), a single property, or a file that programs read as a whole."
         ),
     ]
     revision: Annotated[
@@ -118,8 +118,9 @@ class NextReply(Struct, kw_only=True):
     labels: Annotated[
         dict[str, str],
         Meta(
-            description="Running programs that have all these labels get the document's next version, regardless of "
-            "`percent`."
+            description="Running programs that have all these labels get the document's next version, regardless "
+            "of `percent`. A program declares its labels in the argument `instance_labels` of the Python client's "
+            "`client.config`."
         ),
     ]
     revision: int
@@ -238,7 +239,13 @@ class MergedQuery(Struct, kw_only=True):
             description="The active profiles, separated by commas. Later profiles take precedence."
         ),
     ] = DEFAULT_PROFILE
-    label: str = DEFAULT_LABEL
+    label: Annotated[
+        str,
+        Meta(
+            description="Selects a separate set of documents, as a label does in Spring Cloud Config. For example, "
+            "`/config/orders/prod@beta.yaml` has the label `beta`."
+        ),
+    ] = DEFAULT_LABEL
     platform: Annotated[
         str,
         Meta(
@@ -254,7 +261,11 @@ class MergedQuery(Struct, kw_only=True):
         ),
     ] = False
     placeholders: Annotated[
-        bool, Meta(description="Leave placeholders such as `${port}` as they are.")
+        bool,
+        Meta(
+            description="If true, placeholders such as `${port}` stay in the reply, instead of being replaced by "
+            "their values."
+        ),
     ] = False
 
 

@@ -103,8 +103,9 @@ class Programs:
     async def list_programs(self, call: HttpCall, query: ApplicationPath) -> RunningPrograms:
         """Returns the running programs of an application, and which version of its configuration each one has.
 
-        Documents that all applications share are considered only if the user may read them. Spring programs are only
-        listed if the user may discover their service.
+        The documents below `/config/application/` apply to all applications. The check of a program's version takes
+        them into account only if the user may read them all. Spring programs are only listed if the user
+        may discover their service.
         """
         await call.read()
         node, names = call.node, [query.application]

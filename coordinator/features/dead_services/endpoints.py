@@ -28,8 +28,9 @@ class DeadService(Struct, kw_only=True):
     failed: Annotated[
         int,
         Meta(
-            description="The number of instances that failed in the service's last series of instance removals. A "
-            "series normally ends after 2 minutes without a removal."
+            description="The number of instances that failed in the period that ended with the removal of the "
+            "service's last instance. This period normally reaches back to the last gap of more than 2 minutes "
+            "between two removals of its instances."
         ),
     ]
     may_dismiss: Annotated[

@@ -190,8 +190,8 @@ class FlagSummary(Struct, kw_only=True):
             Meta(
                 description="Summarises what users get. `on` means that the flag is on for all users, and `off` that "
                 "it is off for all users. `fixed` means that all users get the same result, which is neither on nor "
-                "off. `mixed` means that the variant depends on the user. `disabled` means that each program uses "
-                "the default in its own code."
+                "off (for example, the variant `blue`). `mixed` means that the variant depends on the user. `disabled` "
+                "means that each program uses the default in its own code."
             ),
         ]
         | UnsetType
@@ -258,8 +258,8 @@ class FlagDetails(FlagSummary, kw_only=True):
         Annotated[
             str | None,
             Meta(
-                description="The default variant that the flag has once it is switched on. The field is missing if "
-                "the flag can't be switched on."
+                description="The value that the definition's `defaultVariant` has once the flag is switched on. The "
+                "field is missing if the flag can't be switched on."
             ),
         ]
         | UnsetType
@@ -509,8 +509,8 @@ class FlagApi:
         """Creates a feature flag, or replaces its definition.
 
         A flag that is switched off stays off. A stopped rollout schedule restarts only if the new definition changes
-        the schedule. If the new definition turns the flag off for some users, the reply's field `gets` says who now
-        gets which variant.
+        the schedule. If some users had the flag on and lose it through the new definition, the reply's field `gets`
+        says which users now get which variant.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         reply: Reply[Written] | None
@@ -571,9 +571,9 @@ class FlagApi:
     async def switch_off(self, call: HttpCall, query: SwitchOff) -> Reply[WrittenFlag]:
         """Switches a flag off, so that all users get its off variant, regardless of the defaults in programs' code.
 
-        The off variant is the one that is named `off` or whose value is false; the parameter `variant` selects another
-        one. The targeting rule and the rollout's current percentage are kept, but scheduled changes of that percentage
-        are removed. The request works even if the cluster has reached its space quota.
+        The parameter `variant` names the off variant. The default is the variant named `off`, or else the variant whose
+        value is false. The targeting rule and the rollout's current percentage are kept, but scheduled changes of that
+        percentage are removed. The request works even if the cluster has reached its space quota.
         """
         off = partial(switch.switch_off, variant=query.variant)
         return await self._edit(call, query, lambda stored: _switched(stored, "off", off))
@@ -765,8 +765,9 @@ class FlagApi:
     async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
         """Imports the feature flags of a flagd file (JSON or YAML) in one transaction.
 
-        Existing flags with the same keys are replaced. Flags that are switched off stay off, and stopped rollout
-        schedules stay stopped.
+        Existing flags with the same keys are replaced. Flags that are switched off stay off, even if the file has them
+        on. If the scheduled increases of a flag's rollout percentage were stopped, importing the same schedule does not
+        restart them.
         """
         values, left_out = await call.workers.run(
             call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S

@@ -47,9 +47,10 @@ class Group(Struct, kw_only=True):
         Annotated[
             list[Share],
             Meta(
-                description="The percentage of the group's users that gets each variant. The calculation assumes "
-                "that every user has an id, as well as all attributes by which the targeting rule assigns users to "
-                "variants. The field is missing if the percentages depend on the values of users' attributes."
+                description="The percentage of the group's users that gets each variant. Users are split among "
+                "variants by a hash of their id or of other attributes. The calculation assumes that no user lacks the "
+                "id or those attributes. The field is missing if the percentages depend on the values of users' "
+                "attributes."
             ),
         ]
         | UnsetType

@@ -51,9 +51,15 @@ class Channel(Struct, kw_only=True):
 
 
 class Receivers(Struct, kw_only=True):
-    """The result of publishing a message, with the number of its deliveries."""
+    """The result of publishing a message."""
 
-    receivers: int
+    receivers: Annotated[
+        int,
+        Meta(
+            description="How many times the message was delivered. A subscriber counts once for each of its "
+            "subscriptions that match the channel."
+        ),
+    ]
 
 
 class Subscription(Struct, kw_only=True):

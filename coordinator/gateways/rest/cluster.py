@@ -96,8 +96,9 @@ class Cluster(Struct, kw_only=True):
     outage: Annotated[
         Outage | None,
         Meta(
-            description="Says for how long the replying node has been unable to confirm that its data is up to date. "
-            "The field is null until that has lasted longer than a leader election takes."
+            description="Says for how long the replying node has been unable to confirm that its data is up to "
+            "date. The field is null while the node is up to date, and during interruptions that last no longer "
+            "than a leader election."
         ),
     ]
     members: list[Member]

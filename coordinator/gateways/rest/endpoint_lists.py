@@ -39,9 +39,9 @@ class Filter(Struct, kw_only=True):
         Annotated[
             bool,
             Meta(
-                description="Whether to send the addresses of a service's proxies (such as load balancers), if it "
-                "has any, instead of its instances. By default, the proxies are sent unless the request comes from "
-                "the IP address of one of them."
+                description="Whether to send the addresses of a service's proxies (such as load balancers), if it has "
+                "any, instead of its instances. By default, the proxies are sent unless the request comes from a "
+                "proxy's own IP address."
             ),
         ]
         | None
@@ -61,8 +61,8 @@ class PrefixQuery(Filter, kw_only=True):
     prefix: Annotated[
         str,
         Meta(
-            description="Follow the services whose names begin with this prefix. By default, all services are "
-            "followed."
+            description="Stream only the endpoints of services whose names begin with this prefix. By default, the "
+            "stream covers all services."
         ),
     ] = ""
 

@@ -53,7 +53,10 @@ class Version(Struct, kw_only=True):
     size: Annotated[
         int, Meta(description="The size of the whole value in bytes, before any truncation.")
     ] = 0
-    session: Id | UnsetType = UNSET
+    session: (
+        Annotated[Id, Meta(description="The id of the session that owned this version of the key.")]
+        | UnsetType
+    ) = UNSET
 
 
 class History(Struct, kw_only=True):

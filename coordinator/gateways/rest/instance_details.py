@@ -59,7 +59,8 @@ class CheckDetails(Struct, kw_only=True):
         str,
         Meta(
             description="The check's last reported output. For a check that the cluster runs itself, the output is "
-            "recorded at each change of state. If only the output changes, it is recorded after a delay."
+            "recorded at each change of state. If the output changes but the state does not, the new output is "
+            "recorded with a delay, so this field may show an earlier output."
         ),
     ]
     time: (

@@ -145,8 +145,8 @@ class LockReader:
         """Returns locks, semaphores and elections with their holders and waiters, a page at a time.
 
         `search` finds locks by their path. `text` also finds them by their kind, or by the `value`, `session` or
-        `author` of a holder that the reply lists in `contenders`. The locks of etcd's, ZooKeeper's and Consul's clients
-        are recognised by the form of their keys.
+        `author` of a holder that the reply lists in `contenders`. The list includes locks that were taken by clients of
+        etcd, ZooKeeper and Consul. The node recognises these locks by the typical keys that such clients create.
         """
         node, after = call.node, position_of(query.next)
         node.require_user()

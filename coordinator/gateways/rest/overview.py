@@ -39,13 +39,6 @@ Partial = Annotated[
         description="True if the caller lacks the right to see all services, so that the reply may be incomplete."
     ),
 ]
-Counts = Annotated[
-    dict[str, int],
-    Meta(
-        description="The number of instances for each version (in `versions`), tag (in `tags`) or service (in "
-        "`services`). Only the 8 most frequent values are listed."
-    ),
-]
 
 
 class Row(Struct, kw_only=True):
@@ -59,9 +52,38 @@ class Row(Struct, kw_only=True):
     healthy: int
     states: dict[str, int]
     interfaces: dict[str, int]
-    versions: Counts | UnsetType = UNSET
-    tags: Counts | UnsetType = UNSET
-    services: Counts | UnsetType = UNSET
+    versions: (
+        Annotated[
+            dict[str, int],
+            Meta(
+                description="Maps each version to the number of the service's instances with that version. Only the 8 "
+                "versions with the most instances are listed. The field is present only if the row describes a "
+                "service."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    tags: (
+        Annotated[
+            dict[str, int],
+            Meta(
+                description="Maps each tag to the number of the service's instances with that tag. Only the 8 tags "
+                "with the most instances are listed. The field is present only if the row describes a service."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    services: (
+        Annotated[
+            dict[str, int],
+            Meta(
+                description="Maps each service to the number of the machine's instances that belong to that service. "
+                "Only the 8 services with the most instances are listed. The field is present only if the row "
+                "describes a machine."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     names: (
         Annotated[
             list[str],
@@ -187,7 +209,7 @@ class Tables:
         )
 
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
-        """Returns a table of the services. By default, the services that need attention come first.
+        """Returns a table of the services. By default, the services with the worst `health` come first.
 
         `search` matches a service's name, and its most frequent versions and tags, which the reply lists in `versions`
         and `tags`. `text` matches all of these, and also the fields `health`, `states` and `interfaces`.
@@ -216,7 +238,7 @@ class Tables:
         return await _table(call, query, start, entries)
 
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
-        """Returns a table of the machines. By default, the machines that need attention come first.
+        """Returns a table of the machines. By default, the machines with the worst `health` come first.
 
         `search` finds machines by address, by name, or by a service that runs on them. `text` also finds them by the
         fields `health`, `states` and `interfaces`.

@@ -81,8 +81,9 @@ class Services(Struct, kw_only=True):
     emptied: Annotated[
         list[str],
         Meta(
-            description="The services whose last instance or proxy was removed at a revision that is still in the "
-            "cluster's history. At most the 1000 most recent are listed, and only on the first page."
+            description="The services that are empty because their last instance or proxy was removed. A service "
+            "leaves this list when compaction discards the revision of that removal. At most the 1000 most "
+            "recently emptied services are listed, and only on the first page."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET

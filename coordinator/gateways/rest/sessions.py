@@ -63,8 +63,9 @@ class Session(Struct, kw_only=True):
         Meta(
             description="The protocol that opened the session: `native` (which includes the HTTP API), `consul`, "
             "`eureka`, `zookeeper`, or `cluster` for the nodes' own sessions. It is null for an etcd lease. It is "
-            "also null for a native session with neither metadata nor a disconnect grace period, because such a "
-            "session looks like an etcd lease."
+            "also null for a native session that was opened with neither metadata nor a disconnect grace period "
+            "(the time that a session survives a broken connection), because such a session looks like an etcd "
+            "lease."
         ),
     ]
     user: (

@@ -74,8 +74,9 @@ async def list_dependencies(call: HttpCall) -> DependencyList:
     """Returns the dependency graph of services. A service depends on each service that its instances subscribe to.
 
     The caller needs write access to at least one key below `/services/`, where instances are registered. Only the role
-    root sees the whole graph. Any other user sees the dependencies of that user's own programs. Such a user also sees
-    what depends on a service, if the user has the rights to discover and to register that service.
+    root sees the whole graph. Any other user sees the dependencies of the programs that are logged in as that user.
+    Such a user also sees what depends on a service, if the user has the rights to discover and to register that
+    service.
     """
     found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
     names = (name for each in found.dependencies for name in (each.caller, each.service))

@@ -131,8 +131,9 @@ class Restore(Struct, kw_only=True, forbid_unknown_fields=True):
     replaces: Annotated[
         Revision,
         Meta(
-            description="The revision of the key's last change, or 0 if the key does not exist. The request fails if "
-            "this does not match, so that it can't overwrite a newer change."
+            description="The revision of the key's last change, or 0 if the key does not exist. The request fails "
+            "if the key is now at another revision, so that a restore can't overwrite a change that you have not "
+            "seen."
         ),
     ]
 
@@ -197,8 +198,9 @@ class ExportSummary(Struct, kw_only=True):
     movable: Annotated[
         bool,
         Meta(
-            description="Whether all selected keys can be renamed. The keys of registered instances, locks that are "
-            "in use and the cluster's own records can't be renamed."
+            description="Whether all selected keys can be renamed. The keys of registered instances and of locks "
+            "that are in use can't be renamed. Neither can the keys that the cluster maintains itself, such as "
+            "those below `/system/dead/`."
         ),
     ]
     written: Annotated[
@@ -323,9 +325,9 @@ class SubtreeApi:
         renamed, but are not copied. Locks that are in use, and service instances that belong to sessions, are neither
         renamed nor copied.
 
-        Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root copies
-        such keys of other users, the copies keep their owners. Each owner's keys are then written in a separate,
-        additional revision.
+        Some keys define work that the cluster does with the rights of one user, the key's owner. For example, a webhook
+        delivers only changes that its owner may read. If root copies such keys of other users, the copies keep their
+        owners instead of gaining root's rights. Each owner's keys are then written in a separate, additional revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -384,9 +386,9 @@ class SubtreeApi:
         The key's earlier ZooKeeper ACL is restored, too, unless the current ACL is stricter. The request fails if the
         earlier and the current ACL each allow something that the other does not, or if the caller may not change the
         ACL. An existing key stays in its current session. A deleted key returns to its former session; if that session
-        has ended, the request fails with 412. Keys that were written with a TTL are an exception: if such a key was
-        deleted before it expired, it can be restored until one TTL has passed since the deletion. Its TTL then starts
-        again.
+        has ended, the request fails with 412. The exception is a key that was written with a TTL and deleted before it
+        expired. If its TTL was 60 seconds, for example, the key can be restored for 60 seconds after the deletion. Its
+        TTL then starts again.
         """
         node = call.node
         key = one_key(node.limits, bytes_of("key", body.key, body.key_base64))
@@ -435,7 +437,8 @@ class SubtreeApi:
     async def summarise_export(self, call: HttpCall, query: SummaryQuery) -> ExportSummary:
         """Counts the selected keys, and how many of them an export would leave out.
 
-        An export leaves out locks, the cluster's own records, and keys that belong to a session.
+        An export leaves out locks, keys that belong to a session, and keys that the cluster maintains itself, such as
+        those below `/system/dead/`.
         """
         node, selector = call.node, with_prefix(query.prefix or b"")
         if query.key is not None:
@@ -479,9 +482,9 @@ class SubtreeApi:
         The body may also be the output of `consul kv export` or `etcdctl get -w json`. A byte-order mark and any style
         of line endings are accepted.
 
-        Some keys, such as webhook definitions, make the cluster act with the rights of the key's owner. If root imports
-        such keys of other users, the keys keep their owners. Each owner's keys are then written in a separate,
-        additional revision.
+        Some keys define work that the cluster does with the rights of one user, the key's owner. For example, a webhook
+        delivers only changes that its owner may read. If root imports such keys of other users, the keys keep their
+        owners instead of gaining root's rights. Each owner's keys are then written in a separate, additional revision.
         """
         node = call.node
         items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)

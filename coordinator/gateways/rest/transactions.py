@@ -97,7 +97,12 @@ class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
     ) = UNSET
     created: Revision | UnsetType = UNSET
     version: Revision | UnsetType = UNSET
-    session: Id | UnsetType = UNSET
+    session: (
+        Annotated[
+            Id, Meta(description="The id to compare with the id of the session that owns the key.")
+        ]
+        | UnsetType
+    ) = UNSET
     exists: bool | UnsetType = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET

@@ -49,7 +49,9 @@ class AccountsQuery(Struct, kw_only=True):
     text: Search = ""
     name: Annotated[
         str,
-        Meta(description="Return only the entry with exactly this name, and include its `etag`."),
+        Meta(
+            description="Return only the user or role with exactly this name, and include its `etag`."
+        ),
     ] = ""
     limit: Limit = 100
     next: Next | None = None
