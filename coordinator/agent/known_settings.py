@@ -32,7 +32,7 @@ def _tls(names: str) -> str:
     return " ".join(place + name for name in names.split() for place in places)
 
 
-_RIGHTS = "[the rights](consul.md#rights-at-an-agent)"
+_RIGHTS = "[rights at an agent](consul.md#rights-at-an-agent)"
 _OUTAGE = "[an agent without its cluster](consul.md#an-agent-without-its-cluster)"
 
 # fmt: off
@@ -52,8 +52,8 @@ GROUPS = (
           "acl.tokens.agent_recovery acl.tokens.agent_master acl.enable_token_persistence acl_token acl_agent_token "
           "acl_agent_master_token", f"for the permissions that these tokens need, see {_RIGHTS}"),
     Group(HONOURED, "acl.enabled acl.default_policy acl_default_policy",
-          "the cluster decides whether tokens are needed. If the default policy is `deny` but the cluster has "
-          "authentication off, the agent refuses all requests"),
+          "ACLs are enforced if the cluster has authentication on, regardless of these settings. If the default "
+          "policy is `deny` but the cluster has authentication off, the agent refuses all requests"),
     Group(HONOURED, "acl.down_policy acl.token_ttl acl_down_policy acl_ttl",
           f"`down_policy` must not be `allow`. For how tokens are checked during an outage, see {_OUTAGE}"),
     Group(HONOURED, _tls("ca_file cert_file key_file"),
@@ -69,8 +69,9 @@ GROUPS = (
           "service addresses that are host names. If that fails, a cluster node tries to resolve them. If the agent "
           "uses the default `domain`, leave `dns_consul_domain` at its default on the cluster's nodes"),
     Group(HONOURED, "dns_config.node_ttl dns_config.service_ttl dns_config.soa.min_ttl",
-          "a TTL is limited to one week. The defaults are the nodes' `dns_ttl_s` and `dns_negative_ttl_s`. A "
-          "prepared query without a TTL uses the entry `*` of `service_ttl`"),
+          "a TTL is limited to one week. `node_ttl` and `service_ttl` default to the setting `dns_ttl_s` of the "
+          "cluster's nodes, and `soa.min_ttl` to their `dns_negative_ttl_s`. A prepared query without a TTL uses the "
+          "entry `*` of `service_ttl`"),
     Group(HONOURED, "dns_config.only_passing dns_config.allow_stale dns_config.max_stale dns_config.a_record_limit "
           "dns_config.udp_answer_limit dns_config.enable_truncate",
           "by default, an answer has as many records as fit into the DNS message, and is marked as truncated if any "
@@ -83,8 +84,9 @@ GROUPS = (
     Group(HONOURED, "enable_local_script_checks enable_script_checks",
           "both settings allow script checks only in configuration files, never through the API"),
     Group(HONOURED, "leave_on_terminate skip_leave_on_interrupt",
-          "by default, a signal stops the agent without removing its host from the cluster; Consul's agent would "
-          "leave the cluster"),
+          "by default, and unlike in Consul, SIGTERM and SIGINT stop the agent without removing its host from the "
+          "catalog. To remove the host, set `leave_on_terminate = true` (for SIGTERM) or `skip_leave_on_interrupt = "
+          "false` (for SIGINT)"),
     Group(HONOURED, "check_update_interval",
           "if only the output of a check changes, the agent waits up to this interval before it sends the output to "
           "the cluster; it waits less for a check that is not passing"),

@@ -46,21 +46,22 @@ class Limits(Section):
     txn_ops_max: int = limit(
         128,
         "Maximum total number of operations and conditions in a transaction, including its nested transactions. In "
-        "etcd's API, the limit applies separately to the conditions and to each of the two branches. A bulk "
-        "transaction is limited by `import_keys_max` instead.",
+        "etcd's API, the limit applies separately to the conditions and to each of the two branches. A gRPC "
+        "transaction that sets the field `bulk`, and only compares, puts or deletes single keys, is limited by "
+        "`import_keys_max` instead.",
     )
     txn_depth_max: int = limit(
         16, "Maximum nesting depth of a transaction. The limit can't be raised above its default."
     )
     range_reply_size_bytes_max: int = limit(
         3 * MIB,
-        "Maximum size of the reply to a range request. A longer reply ends early, with `more` set. The default is "
-        "below the 4 MiB that gRPC clients accept.",
+        "Maximum size of the reply to a range request. If the keys in the range don't all fit, the reply contains "
+        "only the first keys, and its field `more` is true. The default is below the 4 MiB that gRPC clients accept.",
     )
     encodings_size_bytes_max: int = limit(
         8 * MIB,
         "Maximum size of each of a node's two caches of keys and values that are already serialised for replies. One "
-        "cache serves range requests, and the other serves the initial snapshots of watches.",
+        "cache serves range requests, and the other serves watches that begin by sending the existing keys.",
         internal=True,
     )
     txn_reply_size_bytes_max: int = limit(
@@ -112,8 +113,8 @@ class Limits(Section):
     sequence_parents_max: int = limit(
         100_000,
         "Maximum number of parent keys that have a sequence counter, which numbers the sequential keys created below "
-        "them. Once there are more such parents than half of this limit, the counters of parents without child keys "
-        "are freed.",
+        "them. While more than half of the allowed counters are in use, the leader frees the counters of parents that "
+        "have no child keys.",
         internal=True,
     )
     bundle_size_bytes_max: int = limit(
@@ -165,7 +166,8 @@ class Limits(Section):
     archive_size_bytes_max: int = limit(
         256 * MIB,
         "Maximum total size of the earlier versions of all configuration documents and feature flags. Above this "
-        "limit, the application that uses the most space loses its oldest versions.",
+        "limit, old versions are deleted, starting with the application (`/config/<application>/`) whose earlier "
+        "versions use the most space. All feature flags together count as one application.",
         capped_by=("state_size_bytes_max",),
     )
     state_size_bytes_max: int = limit(
@@ -198,8 +200,9 @@ class Limits(Section):
     journal_size_bytes_max: int = limit(
         64 * MIB,
         "Size of the journal (the Raft log on disk) above which the node takes a snapshot and truncates the journal. "
-        "If the stored data is larger than this value, the journal may grow to the size of that data. The node keeps "
-        "about this much of the journal in memory.",
+        "If the last snapshot, uncompressed, is larger than this setting, the journal may grow to the size of that "
+        "snapshot. In either case, the node keeps at most about `journal_size_bytes_max` bytes of the journal in "
+        "memory.",
     )
     logins_per_s_max: int = limit(
         10,
@@ -232,8 +235,9 @@ class Limits(Section):
     guard_share_percent: int = limit(
         50,
         "If more than this percentage of a service's instances fail, the cluster keeps the failed instances listed "
-        "for a while. This is called self-preservation, or the guard. An instance counts as failed if its "
-        "keep-alives are overdue, or if its session expired or its host was lost during the last `guard_window_ms`.",
+        "for a while. This is called self-preservation, or the guard. An instance counts as failed if its keep-alives "
+        "are overdue. It also counts as failed for `guard_window_ms` after its session has expired, or after the "
+        "agent on its host (`coordinator agent`) was found to have stopped sending heartbeats.",
     )
     guard_instances_min: int = limit(
         4,
@@ -250,9 +254,9 @@ class Limits(Section):
     )
     import_keys_max: int = limit(
         10_000,
-        "Maximum number of keys in one copy, rename or import over HTTP, or in one bulk transaction (which `coordctl "
-        "config push` uses). Over HTTP, all keys and values together are limited to half of "
-        "`peer_frame_size_bytes_max`.",
+        "Maximum number of keys in one copy, rename or import over HTTP, or in one gRPC transaction that sets the "
+        "field `bulk` (as `coordctl config push` does). Over HTTP, all keys and values together are limited to half "
+        "of `peer_frame_size_bytes_max`.",
     )
     check_interval_ms_min: int = limit(1_000, "Shortest interval that a health check may have.")
     channel_size_bytes_max: int = limit(
@@ -281,7 +285,7 @@ class Limits(Section):
     )
     peer_messages_size_bytes_max: int = limit(
         16 * MIB,
-        "Maximum total size of the published messages that wait to be sent to one other node. Above this limit, "
+        "Maximum total size of the pub/sub messages that wait to be sent to one other node. Above this limit, "
         "messages for that node are dropped.",
         internal=True,
     )
@@ -349,11 +353,11 @@ class Timing(Section):
     )
     scrub_pause_ms: int = timing(
         1000,
-        "Pause between steps of the scrub, a background scan for corrupted memory. Each step verifies that up to "
-        "1000 records in memory still match what was written. A pass over a million small keys takes 17 minutes. A "
-        "running pass keeps compacted history in memory, and is cancelled if too much of that history piles up. The "
-        "next pass then runs up to eight times as fast. Under constant heavy writes, it is possible that no pass "
-        "completes. 0 disables the scrub.",
+        "Pause between steps of the scrub, a background scan for corrupted memory. Each step verifies that up to 1000 "
+        "records in memory still match what was written. By default, a full scan of a million small keys takes 17 "
+        "minutes. During a scan, the node can't free the memory of old revisions that were deleted from history. If "
+        "too many of them pile up, the scan is cancelled, and the next scan runs twice as fast, up to eight times the "
+        "normal speed. Under constant heavy writes, it is possible that no scan completes. 0 disables the scrub.",
         least=0,
         internal=True,
     )
@@ -385,16 +389,17 @@ class Timing(Section):
         10_000,
         "How long a new client connection may take to start speaking HTTP/2, if `grpc_host` is `front`. If "
         "authentication is on, this is also the time that a client has to log in on the port of another protocol, "
-        "such as `redis_address`. With TLS, the same timeout also applies to starting the handshake, and again to "
-        "finishing it.",
+        "such as `redis_address`. With TLS, a client has this long to start the handshake, and the same time again to "
+        "finish it.",
         internal=True,
     )
     client_stall_ms: int = timing(
         30_000,
         "How long a node waits for a stalled client before it cuts the client off. A client has this long to read "
-        "each part of etcd's `RangeStream` or of a streamed HTTP response, such as an export or a watch, however "
-        "little data is unread. If `grpc_host` is `front`, a client also has this long to resume reading once its "
-        "unread data exceeds `connection_unread_bytes_max`, and to send the request message of a unary call.",
+        "each part of etcd's `RangeStream` or of a streamed HTTP response, such as an export or a watch. That holds "
+        "even if its unread data is below `connection_unread_bytes_max`. If `grpc_host` is `front`, the timeout "
+        "applies in two more cases. A client whose unread data exceeds `connection_unread_bytes_max` has this long to "
+        "resume reading. A client that starts a unary call has this long to send the request message.",
         internal=True,
     )
     drain_ms: int = timing(
@@ -419,7 +424,7 @@ class Timing(Section):
     http_request_ms: int = timing(
         10_000,
         "How long an HTTP client may take to send its first request. The same timeout applies to sending the body of "
-        "each request, unless the request is a stream.",
+        "each request, except in streaming calls, such as a watch through etcd's JSON gateway.",
         internal=True,
     )
     checks_session_ttl_ms: int = timing(
@@ -529,7 +534,8 @@ class Settings(Section):
     )
     join_secret: str = text(
         "",
-        "The secret that `coordctl member add` printed for this node, if the cluster has users.",
+        "The secret that `coordctl member add` printed for this node. The command prints a secret only if the cluster "
+        "has authentication on.",
         secret=True,
     )
     cluster_token: str = text(
@@ -582,9 +588,10 @@ class Settings(Section):
     )
     insecure: bool = switch(
         "Allow listening on addresses that other machines can reach, without encryption or authentication. Addresses "
-        "for clients don't need this setting if TLS is mandatory and `tls_client_ca_file` or `login_required` is "
-        "set. `peer_address` doesn't need it if TLS between nodes is mandatory. `dns_address` doesn't need it if "
-        "`dns_allow_remote` is set. `http_address` doesn't need it if it serves only metrics and health."
+        "for clients don't need this setting if clients must both use TLS and identify themselves "
+        "(`tls_client_ca_file` or `login_required` is set). `peer_address` doesn't need it if TLS between nodes is "
+        "mandatory. `dns_address` doesn't need it if `dns_allow_remote` is set. `http_address` doesn't need it if it "
+        "serves only metrics and health."
     )
     grpc_host: str = choice(
         ("front", "grpcio"),
@@ -600,7 +607,11 @@ class Settings(Section):
         local_port=2,
     )
     http_names: tuple[str, ...] = items(
-        "name", "Additional host names under which browsers may reach the HTTP API of this node."
+        "name",
+        "Additional host names under which browsers may reach the HTTP API of this node. Without TLS and "
+        "authentication, the node refuses browsers that use an unknown public host name, to prevent DNS rebinding. IP "
+        "addresses, local names such as `localhost`, and the names in the members' client addresses are always "
+        "allowed.",
     )
     audit_log_file: str = file(
         "Path of the audit log. Each node needs its own file. Defaults to `audit.log` in `data_dir`."

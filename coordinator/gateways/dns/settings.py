@@ -61,7 +61,12 @@ class DnsSettings(Section):
         "encryption nor a login, so any of these machines can look up services. Queries have the permissions of the "
         "user `dns`."
     )
-    dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
+    dns_domain: str = text(
+        "coordinator.",
+        "The DNS domain under which services are looked up. With the default, the service `payments` has the name "
+        "`payments.service.coordinator`.",
+        metavar="DOMAIN",
+    )
     dns_consul_domain: str = text(
         "consul.",
         "A second DNS domain, in which services have the same names as in Consul. It is served only if "

@@ -115,7 +115,7 @@ class EtcdCollector(Collector):
         yield handled
         version = GaugeMetricFamily(
             "etcd_server_version",
-            "Version of etcd whose API this member serves.",
+            "The label `server_version` has the version of etcd whose API this member serves. The value is always 1.",
             labels=["server_version"],
         )
         version.add_metric([ETCD_VERSION], 1)

@@ -73,7 +73,8 @@ class NodeCollector(Collector):
             (
                 "write_time_ahead_seconds",
                 "How far the timestamps of new writes are ahead of the cluster's time, which is the median of the "
-                "voters' clocks. They run ahead after a clock was set too far ahead.",
+                "voters' clocks. Timestamps can be ahead if earlier writes were stamped by a clock that was set to a "
+                "future time.",
                 node.clock.stamps_ahead_s,
             ),
             ("is_leader", "Whether this member is the leader.", status.role is Role.LEADER),
@@ -153,8 +154,11 @@ class NodeCollector(Collector):
         sessions = GaugeMetricFamily(
             PREFIX + "sessions_postponed",
             "Sessions that the leader keeps past their expiry because of a problem in the cluster. Only the leader "
-            "counts them. The label `cause` is `overload`, `reconnects`, `silent_member`, `leader_change` or "
-            "`outage`. If a member is overloaded or does not answer, `coordctl doctor` names it.",
+            "counts them. The label `cause` is `overload` (a member that handles the keep-alives is overloaded), "
+            "`reconnects` (many disconnected clients get time to return), `silent_member` (a connected member does "
+            "not answer), `leader_change` (a new leader has restarted the TTLs) or `outage` (the TTLs were restarted "
+            "after the cluster was unavailable). If a member is overloaded or does not answer, `coordctl doctor` "
+            "names it.",
             labels=["cause"],
         )
         for cause in POSTPONEMENT_CAUSES:
@@ -164,9 +168,9 @@ class NodeCollector(Collector):
         yield sessions
         yield GaugeMetricFamily(
             PREFIX + "session_postponement_seconds",
-            "How long the most overdue session has been kept beyond its TTL or disconnect grace period. The leader "
-            "may postpone the expiry of sessions, for example while a member is overloaded. Members other than the "
-            "leader report 0.",
+            "How long the most overdue session has been kept beyond its TTL, or beyond the time that its disconnected "
+            "client had for reconnecting. The leader may postpone the expiry of sessions, for example while a member "
+            "is overloaded. Members other than the leader report 0.",
             value=max((each.delay_s for each in found), default=0.0),
         )
 
@@ -184,8 +188,16 @@ class NodeCollector(Collector):
                 "Snapshots that this member received from a leader because this member was too far behind.",
                 measures.snapshots_received,
             ),
-            ("sessions_opened", "Sessions that were opened.", measures.sessions_opened),
-            ("sessions_ended", "Sessions that were closed or expired.", measures.sessions_ended),
+            (
+                "sessions_opened",
+                "Sessions that were opened in the whole cluster.",
+                measures.sessions_opened,
+            ),
+            (
+                "sessions_ended",
+                "Sessions in the whole cluster that were closed or expired.",
+                measures.sessions_ended,
+            ),
             (
                 "watches_overflowed",
                 "How often a watch's queue of changes overflowed because its client read too slowly.",
@@ -199,18 +211,18 @@ class NodeCollector(Collector):
             ),
             (
                 "channel_messages_published",
-                "Messages that clients of this member published to channels.",
+                "Messages that clients of this member published to pub/sub channels.",
                 measures.messages_published,
             ),
             (
                 "channel_messages_delivered",
-                "Deliveries of channel messages to subscribers that are connected to this member. A message counts "
+                "Deliveries of pub/sub messages to subscribers that are connected to this member. A message counts "
                 "once per subscriber.",
                 measures.messages_delivered,
             ),
             (
                 "channel_messages_dropped",
-                "Channel messages that were not forwarded to another member because that member was too slow.",
+                "Pub/sub messages that were not forwarded to another member because that member was too slow.",
                 measures.messages_dropped,
             ),
             (
@@ -255,13 +267,13 @@ class NodeCollector(Collector):
             ("snapshot_write_duration", "Time to write a snapshot.", measures.snapshot_write),
             (
                 "proposal_duration",
-                "Time from when this member proposes a command until it has applied the command. Each write is a "
-                "proposal, and so are the beginning and the end of a session.",
+                "Time from when this member proposes a write to Raft until it has applied the write. Opening or "
+                "ending a session also counts as a write.",
                 measures.proposal,
             ),
             (
                 "read_duration",
-                "How long linearizable reads wait until this member may answer them.",
+                "How long linearizable reads wait until this member has confirmed that its data is up to date.",
                 measures.read,
             ),
             (

@@ -42,8 +42,10 @@ class ZooKeeperMetrics(Collector):
         )
         yield counter(
             "coordinator_zookeeper_disconnects",
-            "Connections of ZooKeeper's clients that this node closed, by `reason`, such as `silent`, `too_slow`, "
-            "`invalid_frame`, `no_leader` and `session_ended`.",
+            "Connections of ZooKeeper's clients that this node closed, by `reason`. The reasons include `silent` (the "
+            "client timed out), `too_slow` (too much data was buffered for the client), `invalid_frame` (a malformed "
+            "or oversized request), `no_leader` (the node could not renew the client's session in time) and "
+            "`session_ended`.",
             "reason",
             service.disconnects,
         )

@@ -23,8 +23,8 @@ class ZooKeeperSettings(Section):
     )
     zookeeper_prefix: str = text(
         "/zk",
-        "The prefix of the keys in which znodes are stored. It must be the same on all nodes. A change takes effect "
-        "only while there are no znodes.",
+        "The prefix of the keys in which znodes are stored. It must be the same on all nodes. If znodes already "
+        "exist, a new value is ignored, and the previous prefix stays in use.",
         metavar="KEY",
     )
     zookeeper_services_path: str = text(
