@@ -142,9 +142,9 @@ def _setting_flags(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--force-new-cluster",
     is_flag=True,
-    help="Make this node, the last surviving member, the only member of a new cluster. The flag is ignored if this "
-    "node was started with it before, if its data folder was already converted to a new cluster, or at the first "
-    "start after a restore.",
+    help="Make this node, the last surviving member, the only member of a new cluster. The flag works only once: it "
+    "is ignored if this node was started with it before, or if `coordinator force-new-cluster` has already "
+    "converted the data folder. It is also ignored at the first start after a restore.",
 )
 def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> None:
     """Runs one node until it is interrupted.

@@ -328,9 +328,9 @@ def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None
 
     Examples: `coordctl role grant ROLE --app shop` and `coordctl role grant ROLE read-write /shop/ --prefix`.
 
-    Options such as --app only add rights. In contrast, the arguments ACCESS and KEY can also take rights away: if the
-    role already has a permission for exactly the same keys, that permission is replaced. A warning names any access
-    that the role loses.
+    Options such as --app only add rights. In contrast, a grant with a KEY replaces the role's permission for exactly
+    the same keys. For example, `read /a` after `read-write /a` takes away the right to write. A warning names any
+    access that the role loses.
     """
     granted = chosen(access, key, **keys)
     with options().connect() as client:
@@ -363,7 +363,10 @@ def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
 @keys_options
 @shared_options
 def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
-    """Revokes a permission from a role. Pass the same arguments as to `role grant`; ACCESS is optional."""
+    """Revokes a permission from a role. Pass the same arguments as to `role grant`.
+
+    ACCESS is read, write or read-write, and may be omitted.
+    """
     if key is None:
         access, key = None if access is None else Access.READ_WRITE.value, access
     elif access not in ACCESS.choices:

@@ -53,9 +53,10 @@ def cert() -> None:
 def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> None:
     """Permanently revokes the certificate in each FILE on all nodes, and closes the connections that use it.
 
-    Exits with 1 unless every member confirms the revocation. Members that verify no certificates, or that the
-    revocation cuts off, need not confirm. If the folder of FILE also holds the certificate's private key, the
-    certificate is copied to the subfolder `revoked`. This copy tells `coordinator certs` not to renew the certificate.
+    Exits with 1 unless every member confirms the revocation. A member need not confirm if it verifies no certificates,
+    or if it uses the revoked certificate itself (see --force). If the folder of FILE also holds the certificate's
+    private key, the certificate is copied to the subfolder `revoked`. This copy tells `coordinator certs` not to renew
+    the certificate.
     """
     found = {file: _read(file) for file in files}
     names = {each.id: each.name[:NAME_LENGTH_MAX] for each, _ in found.values()}

@@ -83,7 +83,8 @@ def show_message(message: ChannelMessage) -> None:
 def list_channels(pattern: bytes | None) -> None:
     """Lists the pub/sub channels that have subscribers or recent messages.
 
-    With PATTERN, lists only the matching channels.
+    A channel without subscribers is listed until the moving average of its message rate falls below 0.02 a second. With
+    a PATTERN, such as 'news.*', the command lists only the matching channels.
     """
     with options().connect() as client:
         found = client.channels(pattern)

@@ -137,7 +137,10 @@ def show_added(what: str, added: Member, before_secret: str) -> None:
 )
 @shared_options
 def promote(member: str, wait: bool) -> None:
-    """Makes a learner a voter. Fails if the learner has not caught up with the log."""
+    """Makes a learner a voter. Fails if the learner has not caught up with the log.
+
+    A learner is a member that receives the log but does not vote, such as a member that `member add` has just added.
+    """
     with options().connect() as client:
         show_change("promoted", client.promote_member(member, wait=wait))
 

@@ -59,7 +59,8 @@ def _profile_option(command: Any) -> Any:
         metavar="TEXT",
         default=DEFAULT_PROFILE,
         show_default=True,
-        help="The profile that the document applies to, such as dev or prod.",
+        help="The profile (environment) that the document applies to, such as dev or prod. A document of the profile "
+        "named `default` applies to all profiles.",
     )(command)
 
 
@@ -89,7 +90,10 @@ def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
 @click.argument("application", type=arguments.text, required=False)
 @shared_options
 def list_documents(application: str | None) -> None:
-    """Lists configuration documents. With APPLICATION, lists only that application's documents."""
+    """Lists configuration documents. With APPLICATION, lists only that application's documents.
+
+    A document is a settings file that is stored as a key, such as /config/orders/prod.yaml.
+    """
     with options().connect() as client:
         prefix = ROOT if application is None else prefix_of(application)
         kvs = client.range(prefix, prefix=True).kvs
@@ -338,8 +342,9 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     multiple=True,
     metavar="NAME=VALUE",
     callback=arguments.pairs,
-    help="Give the new version to all instances with this label, in addition to those that --percent selects. If the "
-    "option is repeated, an instance must have all the labels.",
+    help="Give the new version to all instances with this label, such as zone=eu, in addition to those that --percent "
+    "selects. A program sets its labels with `instance_labels` of `client.config`; they are unrelated to "
+    "--label. If the option is repeated, an instance must have all the labels.",
 )
 @click.option("--cancel", is_flag=True, help="End the rollout and discard the new version.")
 @click.option(
@@ -361,8 +366,9 @@ def rollout(
 ) -> None:
     """Gives a new version of a document to some programs first, and later to all.
 
-    FILE holds the new version, and is only needed to start a rollout. If you give a FILE during a rollout, the
-    percentage is reset to 0 and the labels of --instances are cleared, unless you give these options again.
+    FILE holds the new version of APPLICATION's configuration document, and is only needed to start a rollout. If you
+    give a FILE during a rollout, the earlier values of --percent and --instances are discarded. No instance gets that
+    file until you give one of these options again, in the same command or a later one.
 
     --percent 100 replaces the current document with the new version. If that would undo a change made to the document
     since the rollout began, the command refuses and shows the difference.

@@ -33,7 +33,7 @@ _document_option = click.option(
     "--document",
     type=arguments.key,
     metavar="KEY",
-    help="Limit the command to the document with this key.",
+    help="Limit the command to the configuration document with this key, such as /config/orders/prod.yaml.",
 )
 
 

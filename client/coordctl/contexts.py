@@ -56,7 +56,10 @@ def set_context(name: str) -> None:
 @click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
 @shared_options
 def use(name: str | None) -> None:
-    """Makes NAME the default context, for commands that are given no endpoints. Without NAME, clears the default."""
+    """Makes NAME the default context, for commands that are given no endpoints. Without NAME, clears the default.
+
+    A context is a named set of connection settings, saved with `context set`.
+    """
     stored = ContextFile()
     if name:
         stored.find(name)

@@ -250,8 +250,8 @@ def put(name: str, definition: str | None) -> None:
 
     Without DEFINITION, creates a boolean flag with the variants `on` and `off`, whose default is `off`.
 
-    If the flag was switched off, it stays off. If its rollout schedule was stopped, the schedule restarts only if
-    DEFINITION changes it.
+    If the flag was switched off, it stays off. If the scheduled increases of its rollout percentage were stopped, they
+    restart only if DEFINITION has a different schedule.
 
     DEFINITION also overwrites anything that you set earlier with `flag on` or `flag rollout`. The command tells you if
     some users lose the `on` variant as a result.
@@ -338,8 +338,8 @@ def rollout(name: str, percent: float, variant: str | None, resume: bool) -> Non
 
     When you raise the percentage, the users who already have the variant keep it.
 
-    Lowering the percentage, or setting it to 0, cancels all scheduled steps of the rollout. Raising it cancels only the
-    steps up to the new percentage.
+    A flag's definition can schedule automatic increases of the percentage. Lowering the percentage, or setting it to 0,
+    cancels all of them. Raising it to 50, for example, cancels only the increases to 50 or less.
 
     Users outside the rollout get the flag's default variant. If you roll out `on` while `on` is also the default,
     everybody would get it, so the command changes the default to `off`.
@@ -443,8 +443,9 @@ def delete(name: str) -> None:
 def import_flags(file: BinaryIO) -> None:
     """Imports the flags from FILE, which has flagd's format in JSON or YAML. Use - for standard input.
 
-    Existing flags with the same names are replaced, but switched-off flags stay off and stopped rollout schedules stay
-    stopped. Parts of the file that are not imported are listed on standard error.
+    Existing flags with the same names are replaced, but a flag that was switched off stays off. If the scheduled
+    increases of a flag's rollout percentage were stopped, importing the same schedule does not restart them. Parts of
+    the file that are not imported are listed on standard error.
     """
     try:
         found = read_flagd(file.read())
@@ -561,8 +562,8 @@ def report_left_out(descriptions: Iterable[str]) -> None:
 def export(file: str) -> None:
     """Prints all flags in flagd's format, or saves them to FILE with mode 600.
 
-    Rollouts are converted to targeting rules. Their scheduled steps and gates (conditions that stop a rollout) are left
-    out, and listed on standard error.
+    A rollout to a percentage of the users is converted to a flagd targeting rule. Scheduled increases of the
+    percentage, and gates (conditions that stop a rollout), are left out and listed on standard error.
     """
     with options().connect() as client:
         table = read_flags(client)

@@ -95,8 +95,9 @@ def lock(
 
     COMMAND gets two environment variables. $COORDINATOR_LOCK_FENCE is the fencing token, a number that grows with each
     new holder of the lock. $COORDINATOR_LOCK_KEY is the key that represents this holder in the cluster. If the lock is
-    lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are forwarded as
-    described for `coordctl register`.
+    lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. coordctl forwards SIGTERM,
+    SIGINT and SIGQUIT to COMMAND and its children, and SIGHUP, SIGUSR1 and SIGUSR2 to COMMAND alone. The help of
+    `coordctl register` has the details.
 
     If the cluster can't be reached at the start, the exit code is 4. If the cluster becomes unreachable while coordctl
     is already waiting for the lock, coordctl keeps waiting.

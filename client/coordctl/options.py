@@ -329,7 +329,8 @@ def shared_options(command: CommandT) -> CommandT:
             callback=_remember,
             help="Take the endpoints, certificates and user from this context (see `coordctl context`), or from the "
             "administrator's folder that `coordinator init` created.  "
-            f"[default: ${CONTEXT_VARIABLE}, or the current context if no endpoints are given]",
+            f"[default: ${CONTEXT_VARIABLE}, or, if no endpoints are given, the context chosen with "
+            "`coordctl context use`]",
         ),
     ):
         command = decorate(command)

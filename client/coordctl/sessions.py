@@ -25,7 +25,11 @@ WITHOUT_TTL_S = 100 * 365 * 86_400
 
 @click.group()
 def session() -> None:
-    """Opens, lists and closes sessions."""
+    """Opens, lists and closes sessions.
+
+    A session is a lease that expires unless its client keeps it alive. When a session ends, the keys that belong to it
+    are deleted.
+    """
 
 
 @session.command("open")
@@ -37,7 +41,10 @@ def session() -> None:
     help="Seconds until the session ends if it gets no keep-alive.",
 )
 @click.option(
-    "--grace", type=float, help="Seconds until the session ends after its connection is lost."
+    "--grace",
+    type=float,
+    help="End the session this many seconds after coordctl's connection to the cluster is lost, even if --ttl has not "
+    "expired.",
 )
 @click.option(
     "--metadata",

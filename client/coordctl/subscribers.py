@@ -26,7 +26,7 @@ DEPENDENCIES = method_of(pb.DependenciesRequest, pb.DependenciesResponse)
 def subscribers(service: str | None) -> None:
     """Shows who uses SERVICE: the programs that watch it or looked it up lately, on all nodes.
 
-    Without SERVICE, the command lists the dependencies between all services.
+    A lookup is remembered for 10 minutes. Without SERVICE, the command lists the dependencies between all services.
 
     A `?` after a service name means that the cluster has only guessed, from the calling program's address, which
     service that program belongs to.

@@ -27,7 +27,10 @@ def webhook() -> None:
 )
 @click.option("--exact", type=arguments.key, metavar="KEY", help="Send the changes of this key.")
 @click.option(
-    "--service", type=arguments.text, metavar="NAME", help="Send the changes of this service."
+    "--service",
+    type=arguments.text,
+    metavar="NAME",
+    help="Send the changes of the keys below /services/NAME/, where this service is registered.",
 )
 @click.option(
     "--from",

@@ -104,8 +104,9 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
     default="",
     metavar="HOST:PORT,...",
     envvar="COORDINATOR_AGENT_NODES",
-    help="The `consul_address` of each cluster node. Can also be set with COORDINATOR_AGENT_NODES. The default is "
-    "the hosts in retry_join, at port 8500.",
+    help="The address at which each cluster node serves Consul's API (its setting `consul_address`). Can also be set "
+    "with COORDINATOR_AGENT_NODES. The default is port 8500 of the hosts given with --retry-join, or with "
+    "`retry_join` in the configuration files.",
 )
 @_option(
     "config-dir",

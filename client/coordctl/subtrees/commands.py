@@ -66,15 +66,16 @@ _whole_prefix = click.option(
     "--whole-prefix",
     is_flag=True,
     help="Let --delete remove keys anywhere below the destination prefix. Without this option, if the source is a "
-    "file, --delete affects only the subtree that was exported to that file. The option is also needed if the "
-    "destination is the whole store.",
+    "file, --delete affects only the subtree that was exported to that file. --delete also needs this option if "
+    "you copy keys from another prefix to the root, '' or /.",
 )
 _to = click.option(
     "--to",
     type=arguments.key,
     shell_complete=completion.keys,
     metavar="PREFIX",
-    help="Write the keys with this prefix in place of their original prefix. The keys in the source are not renamed.",
+    help="Replace the selected prefix with this one in the keys that are written. For example, with the prefix /shop/ "
+    "and --to /test/, the key /shop/a is written as /test/a. The keys in the source are not renamed.",
 )
 
 
@@ -188,8 +189,9 @@ def export(
 ) -> None:
     """Writes a consistent snapshot of all keys with a prefix to FILE or standard output.
 
-    The export includes ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left out.
-    FILE appears only when it is complete. Exits with 3 if there are no keys to export.
+    The export includes ZooKeeper ACLs, Consul flags and sequence counters (which number the keys created with `put
+    --sequence`). Keys that belong to a session are left out. FILE appears only when it is complete. Exits with 3 if
+    there are no keys to export.
     """
     report, writer = Report(), ExportWriter(as_csv=as_csv)
     if from_file and file != "-" and os.path.realpath(file) == os.path.realpath(from_file):
@@ -329,9 +331,9 @@ def cp(
 ) -> None:
     """Copies a key, or all keys below FROM if both FROM and TO end with a slash. All keys are read at one revision.
 
-    The copies keep their ZooKeeper ACLs, Consul flags and sequence counters. Keys that belong to a session are left
-    out. To restore keys to an earlier state, give --revision and --overwrite, and use one path for both FROM and TO. If
-    the command is interrupted, run it again.
+    The copies keep their ZooKeeper ACLs, Consul flags and sequence counters (which number the keys created with `put
+    --sequence`). Keys that belong to a session are left out. To restore keys to an earlier state, give --revision and
+    --overwrite, and use one path for both FROM and TO. If the command is interrupted, run it again.
     """
     if overwrite and skip_existing:
         raise click.UsageError("--overwrite and --skip-existing exclude each other")
@@ -369,7 +371,8 @@ def mv(
 ) -> None:
     """Moves a key, or all keys below FROM if both FROM and TO end with a slash.
 
-    The keys keep their ZooKeeper ACLs, Consul flags and sequence counters.
+    The keys keep their ZooKeeper ACLs, Consul flags and sequence counters (which number the keys created with `put
+    --sequence`).
 
     The command first checks all keys, and changes nothing if any of them can't be moved. The keys are then moved a few
     hundred at a time, and no key is deleted before its copy is written. Keys that other clients write during the move

@@ -81,7 +81,8 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
     "--to",
     "target",
     required=True,
-    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
+    "as host:port,...",
 )
 @click.option(
     "--consul-token",
@@ -133,7 +134,8 @@ def bridge_consul(
     "--to",
     "target",
     required=True,
-    help="The client address or `eureka_address` of one or more Coordinator nodes, in the same format as --from.",
+    help="Addresses of one or more Coordinator nodes, as host:port,... or as URLs. Use a node's setting "
+    "`client_address` or `eureka_address`.",
 )
 @click.option(
     "--eureka-user",

@@ -163,7 +163,7 @@ def stop_command(cluster: LocalCluster) -> None:
 @cluster.command("status", short_help="Shows the state of each process and its node.")
 @in_folder
 def status_command(cluster: LocalCluster) -> None:
-    """Shows the state of each process, and the status that its node reports."""
+    """Shows each node's process state, and the status that the node reports."""
     from coordinator.tools.localcluster.probe import BUSY_TIMEOUT_S, ROLES  # slow to import
 
     cluster.refresh()

@@ -82,17 +82,19 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
                 "--overwrite",
                 is_flag=True,
                 help="Replace existing keys in the target, and delete keys that the source does not have. Without "
-                "this option, the command refuses to start if the target already has keys in the copied range; once "
-                "running, it changes only the keys that it has copied itself.",
+                "this option, the command refuses to start if the target already has keys in the copied range, "
+                "and it never changes keys that other clients create there later.",
             ),
             click.option(
                 "--allow-deletions",
                 type=click.IntRange(min=0),
                 default=0,
                 metavar="COUNT",
-                help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because "
-                "the source lacks them. By default, the command asks before it deletes many items, since the source "
-                "may be empty by mistake, or be the wrong cluster.",
+                help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because the "
+                "source lacks them. By default, the command asks before it deletes more than 100 items of one "
+                "kind, such as keys. It also asks before it deletes all items of one kind, or more than 10 if that "
+                "is over half of them. This guards against a source that is empty by mistake, or is "
+                "the wrong cluster.",
             ),
             click.option(
                 "--dry-run",
@@ -134,8 +136,8 @@ ZOOKEEPER_SERVERS = (
     "a:2181,b:2181/app."
 )
 ZOOKEEPER_NODES = (
-    "The `zookeeper_address` of one or more Coordinator nodes, separated by commas. A chroot path may follow, as in "
-    "a:2181,b:2181/app."
+    "The addresses at which one or more Coordinator nodes serve ZooKeeper clients (their setting "
+    "`zookeeper_address`), separated by commas. A chroot path may follow, as in a:2181,b:2181/app."
 )
 ZOOKEEPER = options(
     "ZooKeeper",
@@ -190,7 +192,8 @@ CONSUL = options(
 def import_etcd(**given: Any) -> None:
     """Copies a running etcd into Coordinator. Then applies further changes until it is interrupted.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied.
     """
     run(etcd, "etcd", given, importing=True)
 
@@ -204,7 +207,8 @@ def import_etcd(**given: Any) -> None:
 def export_etcd(**given: Any) -> None:
     """Copies Coordinator's data into a running etcd. Then keeps copying new changes until you interrupt the command.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied.
     """
     run(etcd, "etcd", given, importing=False)
 
@@ -216,8 +220,8 @@ def export_etcd(**given: Any) -> None:
 def import_zookeeper(**given: Any) -> None:
     """Copies a running ZooKeeper into Coordinator. Then applies further changes until it is interrupted.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied. Copies
-    of ephemeral znodes are deleted when the command exits.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied. Copies of ephemeral znodes are deleted when the command exits.
     """
     run(zookeeper, "ZooKeeper", given, importing=True)
 
@@ -229,8 +233,9 @@ def import_zookeeper(**given: Any) -> None:
 def export_zookeeper(**given: Any) -> None:
     """Copies Coordinator's znodes into a running ZooKeeper. Then keeps copying changes until you stop the command.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
-    Versions and timestamps are not preserved, because ZooKeeper assigns its own.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied. Versions and timestamps are not preserved, because ZooKeeper assigns its
+    own.
     """
     run(zookeeper, "ZooKeeper", given, importing=False)
 
@@ -241,15 +246,16 @@ def export_zookeeper(**given: Any) -> None:
     "--to",
     "ours",
     required=True,
-    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
+    "as host:port,...",
 )
 @click.option("--keys-only", is_flag=True, help="Copy only keys, and no services.")
 @CONSUL
 def import_consul(**given: Any) -> None:
     """Copies the keys and services of a running Consul. Then applies further changes until it is interrupted.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
-    Sessions, locks and the service mesh are not copied.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied. Sessions, locks and the service mesh are not copied.
     """
     run(consul, "Consul", given, importing=True)
 
@@ -259,7 +265,8 @@ def import_consul(**given: Any) -> None:
     "--from",
     "ours",
     required=True,
-    help="The `consul_address` of one or more Coordinator nodes, as host:port,...",
+    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
+    "as host:port,...",
 )
 @click.option("--to", "theirs", required=True, help="HTTP addresses of Consul, as host:port,...")
 @CONSUL
@@ -268,7 +275,8 @@ def export_consul(**given: Any) -> None:
 
     After the initial copy, the command keeps copying changes to Consul until it is interrupted.
 
-    Finally, the command compares source and target. It exits with 1 if they differ or some data was not copied.
+    When you interrupt the command, or after the copy with --once, it compares source and target. It exits with 1 if
+    they differ or some data was not copied.
     """
     run(consul, "Consul", given | {"keys_only": True}, importing=False)
 

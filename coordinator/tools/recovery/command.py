@@ -44,11 +44,12 @@ REVISION_BUMP = click.option(
     type=click.IntRange(1, 8 * 10**15),
     default=REVISION_BUMP_DEFAULT,
     show_default=True,
-    help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that "
-    "no revision is used twice. The new cluster's first leader then raises the revision further, to a number "
-    "computed from the current time. If the data comes from a cluster that was itself restored, values up to 10^11 "
-    "add only 1, because the number computed from the time already exceeds all earlier revisions. A value of 10^14 "
-    "or more makes the leader use the time in microseconds, so revisions get 16 digits.",
+    help="Number to add to the revision of the recovered data. It should exceed the number of lost writes, so that no "
+    "revision is used twice. The new cluster's first leader then raises the revision further, to a number "
+    "computed from the current time. There are two special cases. If the data has been through an earlier "
+    "restore, any value up to 10^11 is treated as 1, because the leader's increase is then enough to exceed all "
+    "earlier revisions. If you give 10^14 or more, the leader raises the revision to the microseconds since "
+    "1970, a number with 16 digits.",
 )
 
 
@@ -64,8 +65,8 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
 
     Use this command for the last surviving member of a cluster that has lost its majority for good. Writes that other
     members acknowledged and this node never received are lost. Writes that this node received are kept, even if they
-    were never committed. First compare all folders and backups with `coordinator inspect`: even a damaged folder may
-    hold newer writes.
+    were never committed. Before you run this command, compare the data folders of all members and your backups with
+    `coordinator inspect`: even a damaged folder may hold newer writes.
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
@@ -103,8 +104,8 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
 
     Run this command for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision;
     then start the nodes. Like `coordinator serve`, it also reads settings from the TOML file and the environment.
-    Without --cluster, the members come from the setting `cluster`. In that case, the command fails if the snapshot
-    shows that the setting lists an outdated set of members.
+    Without --cluster, the members come from the setting `cluster`. In that case, the command fails if the setting looks
+    outdated, for example because it lacks a voter that joined later and is recorded in the snapshot.
     """
     # Skip the security check of the listening addresses. This command opens no port, and `serve` checks them later.
     flags["insecure"] = True
@@ -194,7 +195,7 @@ def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) ->
     """Writes a backup from the readable parts of damaged data folders, and lists what is lost. No folder is changed.
 
     Pass all available data folders of stopped members, and the newest backup. Data that is unreadable in one of them is
-    taken from the others. The backup also includes writes that are in a member's log but that the cluster never
+    taken from the others. The output file also includes writes that are in a member's log but that the cluster never
     committed. If any data is lost, the command still writes the file, but exits with 1.
     """
     found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)

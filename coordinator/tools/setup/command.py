@@ -59,7 +59,7 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
 
     Writes a folder for each machine, with that machine's certificate, settings and systemd unit. Another folder is
     written for the administrator. The command connects to no machine, overwrites nothing, and prints the remaining
-    steps. Nodes are named n1, n2 and so on.
+    steps. Nodes are named n1, n2 and so on, unless you name them with NAME=HOST.
     """
     machines = machines_of(hosts)
     try:
@@ -123,7 +123,7 @@ def update(folder: Path) -> None:
 
 @click.group("systemd")
 def systemd() -> None:
-    """Runs this machine's node as a systemd service. Needs root.
+    """Runs this machine's node as a systemd service. Run these commands as the system's root user.
 
     `install`, `restore` and `switch` validate their input before they change anything. They then make either all of
     their changes or none, even if they are killed. If the command starts the node and the node does not become ready,
@@ -153,8 +153,9 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
 
     DIR is the folder that `coordinator init` wrote for this machine, or - to read a tar archive of that folder from
     standard input. The command creates the user `coordinator`, and writes to /etc/coordinator and /etc/systemd/system.
-    If the node is already installed, the command replaces only the node's certificate and the setting `cluster`. The
-    setting is replaced only if its new value lists the cluster's current members. Neither change restarts the node.
+    If the node is already installed, the command replaces only the node's certificate and its member list (the setting
+    `cluster`). The member list is replaced only if the list in DIR names the cluster's current members. Neither change
+    restarts the node.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
     echo_lines(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
