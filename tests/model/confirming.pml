@@ -17,6 +17,7 @@
     && NO_OP_COMMITTED(l) \
     && HAS(voters[l], m) \
     && VOTES_OF_THE_TWO(l) >= QUORUM(voters[l]))
+/* A removed voter can still be elected (see campaign), and then does not count itself. */
 #define VOTES_OF_THE_TWO(l)  (HAS(voters[l], l) -> 2 : 1)
 
 #define MAY_NAME_TERM(m)  (loss[m] == INTACT)
@@ -29,8 +30,8 @@ typedef Request {
 Request request;
 
 /* A read begins on m, which follows the leader of term t and need not have that term on disk. The request arrives at
- * once. If the leader lacks a committed entry, a copy also stays in flight, because that leader may be elected again
- * and answer the copy in a later term.
+ * once. If the leader's log lacks a committed entry, so that the leader was replaced, a copy also stays in flight:
+ * that leader may be elected again, and answer the copy in a later term.
  * Code: Reads._send_request, Replica.confirming_term, Dispatcher.receive */
 ACTION(read(m, t),
     WHEN STILL_LED(t)
@@ -57,21 +58,21 @@ ACTION(answer_late_read(l),
     END
 }
 
-/* Leader l renews a session. Member m sent the request at any earlier time, and named the term of l. It checks its own
- * term again when the reply arrives. The worst case is that the reply arrives at once. A request without a term
- * (NO_TERM) skips that check, so it must never confirm.
+/* Leader l renews a session, for a request that m sent at any earlier time. A read needs its proof for the time when it
+ * was sent, but a renewal for the time when it arrives, and m may have voted in between. So m checks its term again
+ * when the reply arrives, which at worst is at once.
  * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
 ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
-    IF CONFIRMS(l, m, NO_TERM) || (CONFIRMS(l, m, term[l]) && term[m] <= term[l]) THEN
-        check(renewals_precede_elections, !REPLACED(l))
-    END
+    IF CONFIRMS(l, m, term[l]) && term[m] <= term[l] THEN check(renewals_precede_elections, !REPLACED(l)) END;
+    /* A request that names no term skips that second check, so it must never confirm a replaced leader. */
+    IF CONFIRMS(l, m, NO_TERM) THEN check(renewals_precede_elections, !REPLACED(l)) END
 }
 
 /* ---- With a probe ---- */
 
 /* Member m waits for probe[m]. If m is the leader, the probe serves the reads and keep-alives of all clients.
  * Otherwise it serves a read by which m catches up after a loss (see losses.pml). Until you have read that file, assume
- * that m is the leader, and that COUNTS_FOR is true. */
+ * that m is the leader, and that COUNTS_FOR is true. A probe is IDLE, RUNNING, or has SUCCEEDED. */
 typedef Probe {
     byte in_term;      /* This is the leader's term while the probe runs, and otherwise NO_TERM. */
     byte answers;      /* These members have answered. */
@@ -81,7 +82,7 @@ typedef Probe {
 }
 Probe probe[MEMBERS];
 
-/* Nobody can be elected without the vote of l.
+/* Nobody can be elected without the vote of l. A member that catches up then needs no probe, which it could not answer.
  * Code: Membership.is_irreplaceable */
 #define IRREPLACEABLE(l) ( \
     HAS(voters[l], l) && SIZE(voters[l]) <= 2 \
@@ -92,7 +93,7 @@ Probe probe[MEMBERS];
 ACTION(start_probe(l, m),
     WHEN role[l] == LEADER
     && NO_OP_COMMITTED(l)
-    && EMPTY(probe[m].index)
+    && PROBE_IDLE(m)
     && (m == l || loss[m] == INEXACT)
 ) {
     probe[m].in_term = term[l];
@@ -106,16 +107,12 @@ ACTION(start_probe(l, m),
     fi
 }
 
-#define ANSWERS(m, l) ( \
-    m != l \
-    && HAS(voters[l], m) \
-    && term[m] <= term[l] \
-    && COUNTS_FOR(m, l))
+#define ANSWERS(voter, l)  (voter != l && HAS(voters[l], voter) && term[voter] <= term[l] && COUNTS_FOR(voter, l))
 
 /* The probe reaches all voters, which is the worst case, and may do so again later. Answering changes nothing on disk.
  * The leader counts when a voter has answered, and includes the answers of members that it has removed since.
  * Code: Dispatcher._accept_leader, Reads.handle_probe_ack, Reads._finish_probe */
-ACTION(gather_answers(m), WHEN probe[m].in_term != NO_TERM) {
+ACTION(gather_answers(m), WHEN PROBE_RUNNING(m)) {
     prober = leader[probe[m].in_term];
     ADD(probe[m].answers, THOSE(ANSWERS, prober));
     own_answer = COMMON(ONLY(prober), voters[prober]);

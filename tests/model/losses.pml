@@ -3,12 +3,17 @@
  * not synced. So it is EXACT if only the process has restarted, and INEXACT (perhaps too old) if the machine has.
  * A loss that the record is too old to reveal is not modelled.
  *
- * The addition: until the member has caught up, it does not campaign, and it votes in only two cases.
- *   1. The record is EXACT, and the candidate's log reaches the recorded end. The member could have granted this
- *      vote without the loss, too.
- *   2. The candidate is its partner, which means the only other member. A partner belongs to every majority, so it has
- *      all committed entries.
- * With an INEXACT record, the member may have forgotten a term, so no leader but a partner may count its replies. */
+ * The addition: until the member has caught up, it neither campaigns nor names a term, and these rules hold:
+ *
+ *                                      with an EXACT record                    with an INEXACT record
+ *   it votes for                       its partner, or a candidate whose log   its partner
+ *                                      reaches the recorded end
+ *   it acknowledges and answers to     any leader                              its partner
+ *   it has caught up when its log has  the recorded end                        the result of a new read
+ *
+ * A partner is the only other member. It belongs to every majority, so it has all committed entries. A vote by an
+ * EXACT record is safe because the member could have granted it without the loss, too. With an INEXACT record, the
+ * member may have forgotten a term, so it could support a replaced leader. */
 
 /* Each member has this in files that survive a loss. */
 byte loss[MEMBERS];           /* This is INTACT, or the kind of record while the member catches up. */
@@ -25,8 +30,10 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 #define REACHES_RECORD(m, c)       (loss[m] == EXACT && UP_TO_DATE(disk_log[c], recorded_end[m]))
 #define MAY_VOTE_AFTER_LOSS(m, c)  (REACHES_RECORD(m, c) -> UP_TO_DATE(disk_log[c], disk_log[m]) : IS_PARTNER(m, c))
 
-/* The lost entries may have changed the members, so m asks its newest configuration, its committed one, and its files.
- * The commit index that m knows may be anywhere in the committed part of its log.
+/* The lost entries may have changed the members, so it is not enough that the log of m has just the two voters:
+ *   - m may have removed c and committed alone, which ex_partners reveals.
+ *   - A third member may have joined, which `met` reveals.
+ *   - The removal of a third member may not be committed. The model has no commit index of m, so it tries each.
  * Code: _partner, partner_of */
 #define IS_PARTNER(m, c)  ( \
     !HAS(ex_partners[m], c) \
@@ -41,34 +48,37 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 
 /* ---- Losing entries and catching up ---- */
 
-/* Member m restarts with any prefix of what it once had of the log of term t, and finds a record of the given kind. An
- * INEXACT record is taken at its worst: it reveals the loss, and nothing else. This may be the second loss in a row.
- * Losing a truncation brings older entries back, so t chooses which leader's log remains.
+/* After a second loss in a row, m keeps the later of the two ends, and an INEXACT record stays INEXACT. */
+inline read_record(m, kind) {
+    if
+    :: kind == EXACT && loss[m] != INEXACT ->
+        loss[m] = EXACT;
+        IF UP_TO_DATE(disk_log[m], recorded_end[m]) THEN recorded_end[m] = disk_log[m] END
+    :: else ->
+        loss[m] = INEXACT;
+        recorded_end[m] = NONE
+    fi
+}
+
+/* A candidate has its voters confirm their votes before it leads, so a forgotten vote no longer counts. */
+inline forget_term_and_vote(m) {
+    term[m] = LAST_TERM(disk_log[m]);
+    voted[m] = false;
+    EACH_MEMBER(i) { DROP(votes[i], ONLY(m)) }
+}
+
+/* Member m restarts with any prefix of a log that it once had, that of the leader of term t. It finds a record of the
+ * given kind. An INEXACT record is taken at its worst: it reveals the loss, and nothing else.
  * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
 ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     d_step {
         restart(m);
-        if
-        :: kind == EXACT && loss[m] != INEXACT ->
-            loss[m] = EXACT;
-            IF UP_TO_DATE(disk_log[m], recorded_end[m]) THEN
-                recorded_end[m] = disk_log[m]
-            END
-        :: else ->
-            loss[m] = INEXACT;
-            recorded_end[m] = NONE
-        fi;
+        read_record(m, kind);
         disk_log[m] = COMMON(leader_log[t], UNION(disk_log[m], truncated[m]))
     }
     cut_anywhere(disk_log[m]);
     d_step {
-        /* At worst, an INEXACT record is too old to restore the term and the vote. A candidate has its voters confirm
-         * their votes before it leads, so a forgotten vote no longer counts. */
-        IF kind == INEXACT THEN
-            term[m] = LAST_TERM(disk_log[m]);
-            voted[m] = false;
-            EACH_MEMBER(i) { DROP(votes[i], ONLY(m)) }
-        END;
+        IF kind == INEXACT THEN forget_term_and_vote(m) END;
         DROP(truncated[m], disk_log[m])
     }
 }
@@ -84,11 +94,7 @@ ACTION(recognise_partner(m, c),
     partner[m] = ONLY(c)
 }
 
-/* A probe that has succeeded keeps its index, while a cancelled one does not. */
-#define COMPLETED_READ(m) ( \
-    !EMPTY(probe[m].index) \
-    && probe[m].in_term == NO_TERM \
-    && INCLUDES(disk_log[m], probe[m].index))
+#define COMPLETED_READ(m)  (PROBE_SUCCEEDED(m) && INCLUDES(disk_log[m], probe[m].index))
 
 /* An INEXACT record does not say how far m must catch up, so m learns that by a read (see start_probe).
  * Code: CatchingUp.tick, CatchingUp._end, Reads.release */

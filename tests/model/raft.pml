@@ -91,7 +91,7 @@ ACTION(restart(m), WHEN true) {
 
 /* Code: Core.append */
 ACTION(propose(l), WHEN role[l] == LEADER) {
-    assert(NEW_ENTRY(l) != NONE);
+    assert(NEW_ENTRY(l) != NONE);  /* The encoding must have room for the entry. */
     ADD(LOG_OF(l), NEW_ENTRY(l))
 }
 

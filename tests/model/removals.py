@@ -34,7 +34,7 @@ REMOVALS = {
         "HAS(voters[l], m) && VOTES_OF_THE_TWO(l) >= QUORUM(voters[l])",
         "HAS(VOTERS_OF(COMMIT_OF(l)), m) && 1 + HAS(VOTERS_OF(COMMIT_OF(l)), l) >= QUORUM(VOTERS_OF(COMMIT_OF(l)))",
     ),
-    "term_unchanged": Removal("restarts", RENEWALS, "&& term[m] <= term[l]) THEN", ") THEN"),
+    "term_unchanged": Removal("restarts", RENEWALS, "&& term[m] <= term[l]"),
     "asker_intact": Removal(
         "loss", READS, "MAY_NAME_TERM(m) (loss[m] == INTACT)", "MAY_NAME_TERM(m) true"
     ),
@@ -89,7 +89,7 @@ REMOVALS = {
     ),
     "caught_up_to_record": Removal("loss", COMMITS, "&& UP_TO_DATE(disk_log[m], recorded_end[m])"),
     "caught_up_by_read": Removal("loss", COMMITS, "&& (loss[m] == EXACT || COMPLETED_READ(m))"),
-    "no_probe_answer": Removal("loss", READS, "&& COUNTS_FOR(m, l)"),
+    "no_probe_answer": Removal("loss", READS, "&& COUNTS_FOR(voter, l)"),
     "no_acknowledgement": Removal("loss", COMMITS, "&& COUNTS_FOR(m, leader[t])"),
     "match_forgotten": Removal("five voters", COMMITS, "DROP(acked[m], OF_TERM(term[l]))", "skip"),
     "one_of_two_voters": Removal(

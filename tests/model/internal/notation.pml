@@ -100,6 +100,10 @@ short adds[5], promotes[5], removes[5], changes;
 #error "SOME_PREFIX needs another case for each change beyond the second."
 #endif
 
+#define PROBE_IDLE(m)       EMPTY(probe[m].index)
+#define PROBE_RUNNING(m)    (probe[m].in_term != NO_TERM)
+#define PROBE_SUCCEEDED(m)  (!PROBE_IDLE(m) && !PROBE_RUNNING(m))
+
 inline clear_probe(m) {
     probe[m].in_term = NO_TERM;
     probe[m].answers = NONE;
