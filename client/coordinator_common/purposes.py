@@ -274,8 +274,8 @@ _OF_AN_APPLICATION = (
 APP = Purpose(
     "app",
     "NAME",
-    "All permissions that an application needs: access to the keys below /NAME/ and to the settings of the service "
-    "NAME. This option also implies "
+    "All permissions that an application needs: access to the keys below /NAME/, and to the key "
+    "/services/NAME/settings, which configures the service (its proxies, for example). This option also implies "
     f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)}, each with NAME as its value.",
     (
         _OWN_KEYS,

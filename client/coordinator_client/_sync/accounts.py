@@ -177,7 +177,7 @@ class Accounts(io.LoopBound):
         self._change(calls.DELETE_ROLE, request)
 
     def get_role(self, name: str) -> model.Role:
-        """Returns a role with its permissions. Raises NotFound."""
+        """Returns a role with its permissions. Raises NotFound if the role does not exist."""
         request = auth_pb2.GetRoleRequest(name=validation.text(name, "name"))
         reply = self._connection.call(calls.GET_ROLE, request, safe=True)
         return model.Role(name, tuple(map(calls.permission, reply.permissions)))

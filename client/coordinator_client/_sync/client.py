@@ -205,7 +205,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
                 return tuple(found)
 
     def get_session(self, id: int, *, local: bool = False) -> model.SessionRecord:
-        """Returns a session and the keys it owns; raises SessionNotFound."""
+        """Returns a session and the keys it owns. Raises SessionNotFound if no open session has this id."""
         request = session_pb2.SessionGetRequest(
             id=owner_id(id, "id", LEASE_ID_MIN), local=validation.flag(local, "local")
         )
@@ -215,7 +215,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def close_session(self, id: int) -> int:
         """Closes the session with this id, even if another client opened it.
 
-        Returns how many keys were deleted with the session. Raises SessionNotFound.
+        Returns how many keys were deleted with the session. Raises SessionNotFound if no open session has this id.
         """
         request = session_pb2.SessionCloseRequest(id=owner_id(id, "id", LEASE_ID_MIN))
         reply = self._writes.call(calls.SESSION_CLOSE, request)
@@ -325,11 +325,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
         With `healthy`, the view shows only instances whose status is `passing` or `warning`. If there are none, the
-        view falls back to instances whose sessions ended at the same time as many others (`Instance.spare`). So many
-        sessions ending at once suggests a network failure, so these instances may still work. `tag` and `zone` limit
-        the view to instances with that tag or in that zone. If `proxies` is False, the view shows the instances
-        themselves, even if the service is set up so that clients get the addresses of its proxies instead. `on_error`
-        is called in the background with the error when the view can't be kept up to date; see the view's `error`.
+        view shows the spare instances (`Instance.spare`): when the sessions of many instances end at once, the cluster
+        suspects a network failure, and keeps these instances listed because they may still work. `tag` and `zone` limit
+        the view to instances with that tag or in that zone. If `proxies` is False, the view always shows the service's
+        own instances. Otherwise, if the service has proxies, such as load balancers (see `Client.set_service_proxies`),
+        the view shows the proxies instead. `on_error` is called in the background with the error when the view can't be
+        kept up to date; see the view's `error`.
 
         `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
@@ -391,8 +392,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> tuple[api.Instance, ...]:
         """Returns the current instances of a service in order of registration.
 
-        If the service publishes proxies, such as load balancers, the call returns these instead. Pass `proxies=False`
-        to get the instances themselves.
+        If proxies, such as load balancers, were set for the service (see `Client.set_service_proxies`), the call
+        returns the proxies instead. Pass `proxies=False` to get the instances themselves.
         """
         prefix = layout.service_prefix(service)
         kvs = []
@@ -537,8 +538,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> int:
         """Sends a message to the current subscribers of a channel; returns the number of deliveries.
 
-        Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if the call failed but the message
-        may have been delivered.
+        A subscriber gets the message once for each of its channel names and patterns that match, and each copy counts
+        as one delivery. The message is not stored, and no delivery is repeated. Raises OutcomeUnknown if the call
+        failed but the message may have been delivered.
         """
         request = channel_pb2.PublishRequest(
             channel=validation.to_bytes(channel, "channel"),
@@ -578,7 +580,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a topic, whose messages are stored, so that readers can continue where they left off.
 
         Old messages are deleted when there are more than `keep` messages, or when they are older than `keep_s` seconds.
-        Both limits are approximate, and take effect when messages are published through the returned object.
+        Both limits are approximate. They are settings of the returned object, not of the stored topic: only this
+        object's `publish` trims the topic to `keep` messages, and `keep_s` applies only to the messages that this
+        object publishes.
         """
         return api.Topic(
             self, self._connection, name, keep, keep_s, sessions_for=self._topic_sessions
@@ -674,9 +678,9 @@ def connect(
     `coordctl`; 127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
 
     The client only connects when it needs a connection. `timeout_s` is how long a call may take, including retries.
-    With `shuffle`, the client starts with a random endpoint, so that clients are spread over the nodes. It then also
-    prefers learners (non-voting members), to take load off the voters. Without `shuffle`, the client starts with the
-    first endpoint, and keeps to the given order.
+    With `shuffle`, the client starts with a random endpoint, so that clients are spread over the nodes. `shuffle` also
+    makes the client prefer learners (non-voting members), to take load off the voters. Without `shuffle`, the client
+    starts with the first endpoint, and keeps to the given order.
 
     `numbered_writes` gives each write a sequence number within a session, so that a write can be sent again when its
     answer is lost, and is still applied only once. With False, a write whose answer is lost raises OutcomeUnknown.
@@ -692,8 +696,8 @@ def connect(
     `transport` selects the gRPC implementation: "http2" is the client's own implementation, which takes less CPU time,
     and "grpcio" is Google's library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
-    Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file named in `tls` can't be used,
-    or a user name is given, but the client has neither a password nor a stored login token for it.
+    Raises InvalidArgument if an endpoint is malformed, a number is out of range, or a file named in `tls` can't be
+    used. Also raises InvalidArgument for a user name that has neither a password nor a stored login token.
     """
     ttl_s = validation.timeout(request_ttl_s, "request_ttl_s")
     window = validation.whole(request_window, "request_window", at_least=1)

@@ -96,9 +96,11 @@ class Configuration(KeySpace):
         `keep_in` is a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds
         at the next start, the program starts with the stored settings.
 
-        `instance` is the name of this program; by default its host name. `instance_labels` are labels that describe
-        this program. During a gradual rollout of a change, the name and the labels decide whether this program gets the
-        change early.
+        `label` selects a separate set of configuration documents, like a Git branch; the default is `main`.
+
+        `instance` is the name of this running copy of the application; by default its host name. `instance_labels`
+        describe this copy, for example `{"zone": "a"}`. During a gradual rollout of a change, `instance` and
+        `instance_labels` decide whether this program gets the change early.
 
         With `strict`, the client refuses settings with a placeholder that has no value, such as `${DB_PASSWORD}`.
         Without `strict`, the placeholder stays in the text, and is reported in the log and by `coordctl config faults`.

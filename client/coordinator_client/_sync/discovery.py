@@ -141,7 +141,12 @@ class ServiceView(LiveView[Change]):
         zone: str | None = None,
         ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
     ) -> api.Balancer:
-        """Returns a balancer that spreads calls over the healthy instances of this view; see `Balancer`."""
+        """Returns a balancer that spreads calls over the healthy instances of this view; see `Balancer`.
+
+        `policy` chooses the instance for each call; the default is `RoundRobin`. If `tag` or `zone` is given, only
+        instances with that tag or in that zone are used. `ejection` says when the balancer temporarily stops calling an
+        instance whose calls fail; None means never.
+        """
         return api.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
 
     def instances(self) -> tuple[Instance, ...]:

@@ -110,10 +110,11 @@ class Flags(LiveView[str]):
     ) -> ValueT:
         """Returns the value of a flag for a user.
 
-        `default` is the value to return if the flag does not exist, is disabled, or has a different type than
-        `default`. `user` identifies the user, so that a rollout always gives that user the same value; a number or UUID
-        is converted to text, so `42` and `"42"` are the same user. `attributes` are the attributes that the rules of
-        the flag test.
+        `default` is the value to return if the flag does not exist, if its definition has the state `DISABLED`, or if
+        its value has a different type than `default`. A flag that was switched off with `Client.switch_flag` returns
+        its own "off" value, not `default`. `user` identifies the user, so that a percentage rollout always gives that
+        user the same value; a number or UUID is converted to text, so `42` and `"42"` are the same user. `attributes`
+        are facts about the user or the request, such as `{"country": "NL"}`, which the flag's targeting rule can test.
 
         If `user` has a type that can't serve as an id, such as a dictionary or an OpenFeature context, the flag is
         evaluated as if no `user` was given. A warning is then logged, once for each flag.
@@ -132,7 +133,10 @@ class Flags(LiveView[str]):
         user: str | int | UUID | None = None,
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> Evaluation:
-        """Like `get`, but also returns the name of the value (its variant), and the reason why the user gets it."""
+        """Evaluates a flag like `get`, and returns the value together with its variant and the reason for choosing it.
+
+        The variant is the name under which the flag's definition lists the value, such as `on`.
+        """
         self._warn_unless_opened()
         evaluate = self._table.evaluate if user.__class__ in ID_TYPES else self._evaluate_checked
         return evaluate(key, user, attributes).for_default(key, default)

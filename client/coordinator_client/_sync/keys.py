@@ -275,9 +275,11 @@ class KeySpace(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key.
 
-        With `session`, the key is deleted when that session ends. `sequence` appends a ten-digit number to the key,
-        taken from a counter that belongs to the key's parent path; the result contains the complete key. With `prev`,
-        the result also has the previous key and value. Raises SessionNotFound or LimitExceeded.
+        With `session`, the key is deleted when that session ends. `sequence` appends a ten-digit number to the key, and
+        the result contains the complete key. Keys that are equal up to their last slash, such as `/jobs/a-` and
+        `/jobs/b-`, get their numbers from the same counter. With `prev`, the result also has the previous key and
+        value. Raises SessionNotFound if `session` is not open, and LimitExceeded if the write would exceed a limit of
+        the cluster or a quota.
 
         `ttl_s` is an alternative to `session`: the key is deleted this many seconds after the call began, whether or
         not this program still runs. A later put replaces the TTL, and a put without `ttl_s` removes the TTL. Each key

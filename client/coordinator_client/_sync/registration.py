@@ -128,10 +128,9 @@ class Registration(Opening):
     The cluster may still have that session, for example after an outage of the whole cluster. The registration then
     resumes the session, and programs that watch the service see no change.
 
-    After an outage longer than the TTL, a registration normally resumes its old session if the cluster still has it.
-    However, it opens a new session if the program has accessed the old session through the property `session`. Such a
-    program may have attached other keys to the old session, such as locks, and expects them to be deleted after the
-    TTL.
+    There is one exception: if the program has read the property `session`, the registration opens a new session instead
+    of resuming the session that the property returned. Such a program may have attached other keys to the old session,
+    such as locks, and expects them to be deleted after the TTL.
     """
 
     def __init__(

@@ -150,9 +150,10 @@ class TopicReader(Closing, Iterating[TopicMessage]):
     def revision(self) -> int:
         """The revision of the last message that was returned.
 
-        Before the first message, it is the revision after which the reader starts. With `after=None`, that revision is
-        only known once the `with` block is entered or `next` is called. Pass the value to `Topic.read(after=…)` to
-        continue there. If `after` was a message id, the value is 0 until the first call of `next`.
+        Pass this value to `Topic.read(after=…)` to continue after that message. Until the first message is returned,
+        the value is the revision after which the reader starts. If `Topic.read` was called without `after`, that
+        revision is only known once the `with` block is entered or `next` is called. If `after` was a message id, the
+        value is 0 until the first call of `next`.
         """
         if self._only_new and not self._after:
             return max(self._watch.next_revision - 1, 0)

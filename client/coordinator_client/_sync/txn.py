@@ -55,9 +55,10 @@ class Txn(io.LoopBound):
     def commit(self, *, bulk: bool = False, timeout_s: float | None = None) -> TxnResult:
         """Executes the transaction atomically, in one revision.
 
-        `bulk` allows a larger transaction: its limit is the cluster's setting `import_keys_max` instead of
-        `txn_ops_max`. Such a transaction may only compare, put and delete single keys. Raises OutcomeUnknown if the
-        transaction writes and its answer was lost. Also raises SessionNotFound, InvalidArgument or LimitExceeded.
+        The cluster's setting `txn_ops_max` normally limits the number of operations and conditions. `bulk` allows a
+        larger transaction, with as many keys as the setting `import_keys_max` permits. A bulk transaction may only
+        compare, put and delete single keys. Raises OutcomeUnknown if the transaction writes and its answer was lost.
+        Also raises SessionNotFound, InvalidArgument or LimitExceeded.
         """
         nested = Nested(self._when, self._then, self._otherwise)
         request = nested.message()
