@@ -29,9 +29,9 @@ typedef Request {
 }
 Request request;
 
-/* A read begins on m, which follows the leader of term t and need not have that term on disk. The request arrives at
- * once. If the leader's log lacks a committed entry, so that the leader was replaced, a copy also stays in flight:
- * that leader may be elected again, and answer the copy in a later term.
+/* A read begins on m, which follows the leader of term t and need not have that term on disk. Two deliveries matter.
+ * One is at once, as the leader's answer only improves during its term. The other is after a replaced leader, whose log
+ * lacks a committed entry, was elected again (answer_late_read).
  * Code: Reads._send_request, Replica.confirming_term, Dispatcher.receive */
 ACTION(read(m, t),
     WHEN STILL_LED(t)
@@ -64,15 +64,14 @@ ACTION(answer_late_read(l),
  * Code: KeepAlives._ask, KeepAlives._answer, Engine.confirm */
 ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
     IF CONFIRMS(l, m, term[l]) && term[m] <= term[l] THEN check(renewals_precede_elections, !REPLACED(l)) END;
-    /* A request that names no term skips that second check, so it must never confirm a replaced leader. */
+    /* A request without a term skips that second check. It only confirms if removals.py drops the test of the term. */
     IF CONFIRMS(l, m, NO_TERM) THEN check(renewals_precede_elections, !REPLACED(l)) END
 }
 
 /* ---- With a probe ---- */
 
-/* Member m waits for probe[m]. If m is the leader, the probe serves the reads and keep-alives of all clients.
- * Otherwise it serves a read by which m catches up after a loss (see losses.pml). Until you have read that file, assume
- * that m is the leader, and that COUNTS_FOR is true. A probe is IDLE, RUNNING, or has SUCCEEDED. */
+/* Member m waits for probe[m], which is IDLE, RUNNING, or has SUCCEEDED and keeps its index. In this file, m is the
+ * leader, and its probe serves the reads and keep-alives of all clients. */
 typedef Probe {
     byte in_term;      /* This is the leader's term while the probe runs, and otherwise NO_TERM. */
     byte answers;      /* These members have answered. */
@@ -82,35 +81,25 @@ typedef Probe {
 }
 Probe probe[MEMBERS];
 
-/* Nobody can be elected without the vote of l. A member that catches up then needs no probe, which it could not answer.
- * Code: Membership.is_irreplaceable */
-#define IRREPLACEABLE(l) ( \
-    HAS(voters[l], l) && SIZE(voters[l]) <= 2 \
-    && NO_CHANGE_UNDER_WAY(l))
+#define MAY_PROBE(l, m)  (role[l] == LEADER && NO_OP_COMMITTED(l) && PROBE_IDLE(m))
 
-/* A member that catches up has told l of its loss, so l forgets what that member has acknowledged.
- * Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe, HistoryCheck._compare */
-ACTION(start_probe(l, m),
-    WHEN role[l] == LEADER
-    && NO_OP_COMMITTED(l)
-    && PROBE_IDLE(m)
-    && (m == l || loss[m] == INEXACT)
-) {
+/* Code: Reads.handle_request, Reads.add_confirmation, Reads._start_probe */
+ACTION(start_probe(l), WHEN MAY_PROBE(l, l)) {
+    open_probe(l, l);
+    probe[l].late_renewal = REPLACED(l);
+    gather_answers(l)
+}
+
+inline open_probe(l, m) {
     probe[m].in_term = term[l];
     probe[m].index = COMMIT_OF(l);
-    probe[m].stale_read = !INCLUDES(COMMIT_OF(l), committed);
-    probe[m].late_renewal = (m == l && REPLACED(l));
-    IF m != l THEN DROP(acked[m], OF_TERM(term[l])) END;
-    if
-    :: m != l && IRREPLACEABLE(l) -> probe_succeeds(m)
-    :: else -> gather_answers(m)
-    fi
+    probe[m].stale_read = !INCLUDES(COMMIT_OF(l), committed)
 }
 
 #define ANSWERS(voter, l)  (voter != l && HAS(voters[l], voter) && term[voter] <= term[l] && COUNTS_FOR(voter, l))
 
 /* The probe reaches all voters, which is the worst case, and may do so again later. Answering changes nothing on disk.
- * The leader counts when a voter has answered, and includes the answers of members that it has removed since.
+ * The leader tallies once a current voter has answered, and includes the answers of members that it has removed since.
  * Code: Dispatcher._accept_leader, Reads.handle_probe_ack, Reads._finish_probe */
 ACTION(gather_answers(m), WHEN PROBE_RUNNING(m)) {
     prober = leader[probe[m].in_term];

@@ -26,14 +26,15 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 
 /* ---- The rules ---- */
 
-/* Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
+/* If c reaches the record, Raft's usual test follows. Otherwise only the partner gets the vote, whatever its log.
+ * Code: CatchingUp.admit, admitted_position, SyncObj.__onMessageReceived */
 #define REACHES_RECORD(m, c)       (loss[m] == EXACT && UP_TO_DATE(disk_log[c], recorded_end[m]))
 #define MAY_VOTE_AFTER_LOSS(m, c)  (REACHES_RECORD(m, c) -> UP_TO_DATE(disk_log[c], disk_log[m]) : IS_PARTNER(m, c))
 
 /* The lost entries may have changed the members, so it is not enough that the log of m has just the two voters:
  *   - m may have removed c and committed alone, which ex_partners reveals.
  *   - A third member may have joined, which `met` reveals.
- *   - The removal of a third member may not be committed. The model has no commit index of m, so it tries each.
+ *   - The removal of a third member may not be committed. Any committed prefix may serve as the commit index of m.
  * Code: _partner, partner_of */
 #define IS_PARTNER(m, c)  ( \
     !HAS(ex_partners[m], c) \
@@ -46,7 +47,7 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
  * Code: CatchingUp.may_count_for */
 #define COUNTS_FOR(m, l)  (loss[m] != INEXACT || HAS(partner[m], l))
 
-/* ---- Losing entries and catching up ---- */
+/* ---- Losing entries ---- */
 
 /* After a second loss in a row, m keeps the later of the two ends, and an INEXACT record stays INEXACT. */
 inline read_record(m, kind) {
@@ -67,8 +68,8 @@ inline forget_term_and_vote(m) {
     EACH_MEMBER(i) { DROP(votes[i], ONLY(m)) }
 }
 
-/* Member m restarts with any prefix of a log that it once had, that of the leader of term t. It finds a record of the
- * given kind. An INEXACT record is taken at its worst: it reveals the loss, and nothing else.
+/* The loss may undo a truncation. So m gets a log that it once had, that of the leader of term t, cut anywhere. It
+ * finds a record of the given kind. An INEXACT record is taken at its worst: it reveals the loss, and nothing else.
  * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
 ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {
     d_step {
@@ -92,22 +93,6 @@ ACTION(recognise_partner(m, c),
     && IS_PARTNER(m, c)
 ) {
     partner[m] = ONLY(c)
-}
-
-#define COMPLETED_READ(m)  (PROBE_SUCCEEDED(m) && INCLUDES(disk_log[m], probe[m].index))
-
-/* An INEXACT record does not say how far m must catch up, so m learns that by a read (see start_probe).
- * Code: CatchingUp.tick, CatchingUp._end, Reads.release */
-ACTION(catch_up(m),
-    WHEN loss[m] != INTACT
-    && UP_TO_DATE(disk_log[m], recorded_end[m])
-    && (loss[m] == EXACT || COMPLETED_READ(m))
-) {
-    loss[m] = INTACT;
-    recorded_end[m] = NONE;
-    partner[m] = NONE;
-    clear_probe(m);
-    forget_failed_removals(m)
 }
 
 /* ---- What raft.pml records in case of a later loss ---- */

@@ -1,9 +1,10 @@
 /* A model of Raft with Coordinator's two additions, for the model checker spin. Read this file, and then:
  *
- *   state.pml       the variables, and a table of the notation
- *   raft.pml        ordinary Raft
- *   confirming.pml  addition 1: a follower's request can prove that the leader was not replaced
- *   losses.pml      addition 2: a member that has lost the end of its log may still vote in two cases
+ *   state.pml        the variables, and a table of the notation
+ *   raft.pml         ordinary Raft
+ *   confirming.pml   addition 1: a follower's request can prove that the leader was not replaced
+ *   losses.pml       addition 2: a member that has lost the end of its log may still vote in two cases
+ *   catching_up.pml  how that member becomes an ordinary one again
  *
  * You need not read internal/. It encodes sets as bits, bounds the search, saves states and prints counterexamples.
  * removals.py takes each condition out of the rules to see what fails.
@@ -41,5 +42,6 @@
 #include "losses.pml"
 #include "raft.pml"
 #include "confirming.pml"
+#include "catching_up.pml"
 #include "internal/tracing.pml"
 #include "internal/processes.pml"

@@ -98,6 +98,7 @@ ACTION(propose(l), WHEN role[l] == LEADER) {
 #define MISSING(m, t)         MINUS(leader_log[t], disk_log[m])
 #define UNCOMMITTED(t)        MINUS(COMMON(leader_log[t], OF_TERM(t)), commit[t])
 #define UNACKNOWLEDGED(m, t)  MINUS(COMMON(disk_log[m], UNCOMMITTED(t)), acked[m])
+/* Member m has synced uncommitted entries of term t that it has not acknowledged. */
 #define OWES_ACK(m, t) ( \
     STILL_LED(t) \
     && !EMPTY(UNACKNOWLEDGED(m, t)) \
@@ -126,7 +127,8 @@ ACTION(append_entries(m, t),
 #define NEXT_TO_COMMIT(l)    FIRST(UNCOMMITTED(term[l]))
 #define HAS_ACKED(m, entry)  INCLUDES(acked[m], entry)
 
-/* Leader l commits the next entry of its own term. A sole voter must first sync the change that left it alone.
+/* Leader l commits the next entry of its own term. A sole voter must first sync the change that left it alone, so that
+ * a loss leaves a trace of that change (ex_partners in losses.pml).
  * Code: Replication.handle_ack, Replication.quorum_index, Replica.quorum_index, SyncObj._onTick */
 ACTION(advance_commit(l),
     WHEN role[l] == LEADER

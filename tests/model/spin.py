@@ -15,7 +15,7 @@ from tests.model.searches import Bounds
 FOLDER = Path(__file__).parent
 SOURCE = "\n".join(path.read_text() for path in sorted(FOLDER.rglob("*.pml")))
 CODE = re.sub(r"/\*.*?\*/", "", SOURCE, flags=re.DOTALL)
-RULES = ("raft.pml", "confirming.pml", "losses.pml")
+RULES = ("raft.pml", "confirming.pml", "losses.pml", "catching_up.pml")
 PROPERTIES = set(re.findall(r"(?<!#define )\bcheck\((\w+),", CODE))
 
 

@@ -16,16 +16,17 @@ byte highest_term, writes, losses;
  * repeated, must see no more than a new one. Only a replaced leader can do harm by a keep-alive or its own probe. */
 #define EXPLORE_read(m, t)         request.named_term == NO_TERM
 #define EXPLORE_keep_alive(l, m)   REPLACED(l)
-#define EXPLORE_start_probe(l, m)  m != l || (request.named_term == NO_TERM && REPLACED(l))
+#define EXPLORE_start_probe(l)     request.named_term == NO_TERM && REPLACED(l)
 
-#define EXPLORE_vote(m, c)               true
-#define EXPLORE_restart(m)               true
-#define EXPLORE_append_entries(m, t)     true
-#define EXPLORE_advance_commit(l)        true
-#define EXPLORE_answer_late_read(l)      true
-#define EXPLORE_gather_answers(m)        true
-#define EXPLORE_recognise_partner(m, c)  true
-#define EXPLORE_catch_up(m)              true
+#define EXPLORE_vote(m, c)                 true
+#define EXPLORE_restart(m)                 true
+#define EXPLORE_append_entries(m, t)       true
+#define EXPLORE_advance_commit(l)          true
+#define EXPLORE_answer_late_read(l)        true
+#define EXPLORE_gather_answers(m)          true
+#define EXPLORE_recognise_partner(m, c)    true
+#define EXPLORE_start_catch_up_read(l, m)  true
+#define EXPLORE_catch_up(m)                true
 
 /* The set only matters after a loss. Initial voters are left out, as every log names them until they are removed.
  * Code: FolderCheck.admits, CatchingUp.record_voters */

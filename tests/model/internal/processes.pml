@@ -19,6 +19,7 @@ active [MEMBERS] proctype alone() {
     :: STEP(propose(THIS), writes++)
     :: STEP(advance_commit(THIS), skip)
     :: STEP(answer_late_read(THIS), skip)
+    :: STEP(start_probe(THIS), trace_answers(THIS))
     :: STEP(gather_answers(THIS), trace_answers(THIS))
 #if RESTARTS
     /* A restart enables nothing that a member could not do after staying idle, so most searches leave it out. */
@@ -34,12 +35,12 @@ active [MEMBERS * MEMBERS] proctype with_member() {
     do
     :: STEP(vote(THIS, OTHER), trace_election(OTHER))
     :: STEP(keep_alive(THIS, OTHER), skip)
-    :: STEP(start_probe(THIS, OTHER), trace_new_probe(THIS, OTHER))
 #if CHANGES
     :: STEP(add_or_promote(THIS, OTHER), skip)
     :: STEP(remove(THIS, OTHER), skip)
 #endif
 #if LOSSES
+    :: STEP(start_catch_up_read(THIS, OTHER), trace_new_probe(THIS, OTHER))
     :: STEP(recognise_partner(THIS, OTHER), skip)
 #endif
     od

@@ -123,15 +123,24 @@ inline trace_keep_alive(l, m) {
     if :: CONFIRMS(l, m, term[l]) -> trace_confirmation(l); reached("keep_alive") :: else fi
 }
 
-inline trace_start_probe(l, m) {
+inline trace_open_probe(l, m) {
     printf("say: m%d starts a probe in term %d for a read on m%d.\n", l, term[l], m);
-    printf("say: The read would get <log %d>, and must see <log %d>.\n", COMMIT_OF(l), committed);
+    printf("say: The read would get <log %d>, and must see <log %d>.\n", COMMIT_OF(l), committed)
+}
+
+inline trace_start_probe(l) {
+    trace_open_probe(l, l);
     reached("start_probe")
+}
+
+inline trace_start_catch_up_read(l, m) {
+    trace_open_probe(l, m);
+    reached("start_catch_up_read")
 }
 
 inline trace_new_probe(l, m) {
     if
-    :: m != l && IRREPLACEABLE(l) ->
+    :: IRREPLACEABLE(l) ->
         printf("say: m%d takes itself for irreplaceable, so the probe succeeds without answers.\n", l);
         reached_if(MEMBERS_OF(LOG_OF(l)) != voters[l], "one of two voters needs no probe despite a learner")
     :: else -> trace_answers(m)
