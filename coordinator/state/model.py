@@ -269,7 +269,7 @@ class Session(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class EndedTtl(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A session, with the revision and the time of the state at its end; see `ended_ttls.py`."""
+    """A session, with the revision and the time of the state at its end. Snapshots store it; see `ended_ttls.py`."""
 
     session: Session
     revision: int

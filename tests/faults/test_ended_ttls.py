@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.snapshots import SnapshotStore
 from coordinator_client import aio
 from tests.faults import releases
 from tests.faults.fleet import Fleet
@@ -51,6 +53,18 @@ async def test_undo_after_catching_up_and_after_a_crash_of_all_nodes(fleet):
     await fleet.wait_leader()
     for number in fleet.numbers:
         assert "1 created" in await undo_at(number, deletions.pop())
+
+
+async def test_coordctl_reads_a_backup_that_has_a_supplement(fleet, tmp_path):
+    await put_and_delete(fleet, "/job")
+    await coordctl(fleet, "put", "/kept/a", "value")
+    await coordctl(fleet, "snapshot", "save", str(tmp_path / "backup"))
+    store = SnapshotStore(LocalDisk(tmp_path))
+    assert store.supplement(store.check("backup"))
+    await coordctl(fleet, "del", "/kept/a")
+    assert "1 created" in await coordctl(
+        fleet, "import", str(tmp_path / "backup"), "--prefix", "/kept/"
+    )
 
 
 async def test_a_release_without_supplements_reads_a_snapshot_that_has_one(fleet, tmp_path):

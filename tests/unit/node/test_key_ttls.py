@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec import msgpack
 
 from coordinator.node.sessions.key_ttls import FIRST_KEY_WAIT_S
 from coordinator.state.commands import DeleteRange, Put, Selector, SessionOpen, Txn, Write
@@ -50,6 +51,21 @@ async def test_only_the_marked_session_ends_with_its_last_key(bus, removal):
     await write(bus, removal, node=2)
     await until(lambda: sessions(bus) == {EXPLICIT}, 0.04)
     assert all(node.state.ended_ttl(ID).session.ttl_ms == HOUR_MS for node in bus.nodes)
+
+
+async def test_a_snapshot_replaces_the_remembered_ttls_by_those_in_its_supplement(bus):
+    await write(bus, Put(b"/a", b"", ID))
+    await write(bus, DELETE)
+    await until(lambda: sessions(bus) == {EXPLICIT})
+    # Data folders have records of this layout: the fields of the session, then the revision and time of its end.
+    record = msgpack.encode([[ID + 1, HOUR_MS, None, AS_RELEASED, 2, "ann"], 3, 4000])
+    node = bus.nodes[2]
+    prepared = node.prepare(node.state.capture().encode(), msgpack.encode([record]))
+    node.restore(bus.committed, bus.term, prepared)
+    assert node.state.ended_ttl(ID) is None
+    ended = node.state.ended_ttl(ID + 1)
+    assert (ended.session.ttl_ms, ended.session.author) == (HOUR_MS, "ann")
+    assert (ended.revision, ended.time_ms) == (3, 4000)
 
 
 async def test_a_key_that_is_updated_or_moved_keeps_its_session(bus):
