@@ -30,7 +30,6 @@ from coordinator.state.commands import (
     Txn,
     Write,
     puts_in,
-    unchanged,
 )
 from coordinator.state.model import (
     CONTAINER,
@@ -290,7 +289,7 @@ class Plan:
         if later:
             written = {put.key for put in (*puts, *owned)}
             deletes = [
-                (unchanged(kv.key, kv.mod_revision), DeleteRange(Selector(kv.key)))
+                (many_keys.unchanged_since(kv.key, kv), DeleteRange(Selector(kv.key)))
                 for op in ops
                 if isinstance(op, DeleteRange)
                 for kv in many_keys.read_all(user, op.selector)
@@ -332,7 +331,7 @@ class Plan:
 
     def _compare(self, key: bytes, now: KeyValue | None) -> None:
         self._user.require(Range(Selector(key)))
-        self.compares.append(unchanged(key, _revision_of(now)))
+        self.compares.append(many_keys.unchanged_since(key, now))
 
     def _may_read(self, key: bytes) -> bool:
         return not self._user.rights.missing(Range(Selector(key)))
@@ -455,7 +454,7 @@ class Plan:
     def _conflict(self, change: Change, now: KeyValue | None) -> Outcome | None:
         """Returns the outcome if the request does not allow changing the key, or None if it does."""
         if change.exact:
-            if change.expected != _revision_of(now):
+            if change.expected != (0 if now is None else now.mod_revision):
                 return Outcome.STALE
         elif now is not None and not self._mode.overwrite:
             return Outcome.EXISTS
@@ -503,7 +502,8 @@ class Plan:
         if author == self._user.user:
             self.ops.append(put)
         else:
-            self._owned.setdefault(author, []).append((unchanged(put.key, _revision_of(now)), put))
+            compare = many_keys.unchanged_since(put.key, now)
+            self._owned.setdefault(author, []).append((compare, put))
         if saved is not None:
             self._znodes.append(saved)
             self._acl_bytes += acls.size_of(saved.acl or ())
@@ -711,10 +711,6 @@ class Plan:
 
 def _content_of(kv: KeyValue | None) -> _Content:
     return _Content() if kv is None else _Content(kv.value, kv.session, kv.flags, kv.lock_index)
-
-
-def _revision_of(kv: KeyValue | None) -> int:
-    return 0 if kv is None else kv.mod_revision
 
 
 def _without_lost_lock(change: Change, now: KeyValue | None) -> Change:

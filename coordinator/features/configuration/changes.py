@@ -24,6 +24,7 @@ from coordinator.http_framework.many_keys import (
     nothing_new,
     read_all,
     run_all,
+    unchanged_since,
 )
 from coordinator.http_framework.values import Revision, signature, text_of
 from coordinator.node.interface import Node
@@ -32,7 +33,6 @@ from coordinator.state.commands import (
     DeleteRange,
     Put,
     Selector,
-    unchanged,
 )
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
@@ -228,7 +228,7 @@ async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> R
         if puts or deletes:
             compares = [
                 nothing_new(selector, revision),
-                *(unchanged(kv.key, kv.mod_revision) for kv in now),
+                *(unchanged_since(kv.key, kv) for kv in now),
             ]
             written = await run_all(call, compares, [*deletes, *puts])
             if written is None:
@@ -333,7 +333,7 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
     for _ in range(ATTEMPTS_MAX):
         await call.read()
         kv = call.node.state.get(next_key)
-        same = [unchanged(next_key, 0 if kv is None else kv.mod_revision)]
+        same = [unchanged_since(next_key, kv)]
         if conditions.match is not None:
             now = call.node.state.get(key)
             conditions.require(etag_of_keys([each for each in (now, kv) if each is not None]))
@@ -348,7 +348,7 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
             if kv is not None and not body.overwrite:
                 now = call.node.state.get(key)
                 await _refuse_to_undo(call, key, place, now, kv.create_revision, following)
-                same.append(unchanged(key, 0 if now is None else now.mod_revision))
+                same.append(unchanged_since(key, now))
         revision = await run_all(call, same, operations)
         if revision is not None:
             return RolloutReply(
