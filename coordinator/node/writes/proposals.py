@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from time import perf_counter
@@ -115,14 +114,14 @@ class Proposals:
         consensus: Consensus,
         member_id: int,
         limits: Limits,
-        no_space: Callable[[], str] = str,
-        version: Callable[[], int] = lambda: 1,
-        measures: Measures | None = None,
-        prove: Prove | None = None,
-        shares: Shares | None = None,
-        needs_space: Callable[[bytes], bool] = bool,
-        now_s: Callable[[], float] = time.time,
-        opening_waits: Callable[[], bool] = bool,
+        no_space: Callable[[], str],
+        version: Callable[[], int],
+        measures: Measures,
+        prove: Prove | None,
+        shares: Shares,
+        needs_space: Callable[[bytes], bool],
+        now_s: Callable[[], float],
+        opening_waits: Callable[[], bool],
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
@@ -136,12 +135,12 @@ class Proposals:
         self._opening_waits = opening_waits
         self._now_s = now_s
         self._prove = prove
-        self._backlog = Backlog(shares or Shares(), limits)
+        self._backlog = Backlog(shares, limits)
         self._proving: set[asyncio.Task[None]] = set()
         self._no_space = no_space
         self._needs_space = needs_space
         self._version = version
-        self._measures = measures or Measures()
+        self._measures = measures
         self._consensus = consensus
         self._member_id = member_id
         self._limits = limits
