@@ -6,7 +6,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -498,23 +498,34 @@ def replace_flags(
                 kept = checked(name, msgspec.to_builtins(flags[name]), before)
                 puts.append(Put(key, kept.value, None if kv is None else kv.session))
                 values[name] = kv, kept
-            try:
-                if put_if_unchanged(client, puts, present, bulk=True):
-                    return values
-            except LimitExceeded as error:
-                if error.reason != "LIMIT_EXCEEDED":
-                    raise
-                for part in checked_parts(client, puts):
-                    if not put_if_unchanged(client, part, present):
-                        break
-                    written += len(part)
-                else:
-                    return values
+            for part in write_puts(client, puts, present):
+                written += len(part)
+            if written == len(flags):
+                return values
         raise InvalidArgument("others keep changing the flags: try again")
     except CoordinatorError:
         if written:
             print_error(f"the first {written} of {len(flags)} flags are written: import again")
         raise
+
+
+def write_puts(
+    client: Client, puts: Sequence[Put], present: Mapping[str | bytes, KeyValue]
+) -> Iterator[Sequence[Put]]:
+    """Writes keys in one transaction, or in parts if they don't fit. Yields each part after it is written.
+
+    Writing stops at the first part with a key that has changed since it was read into `present`.
+    """
+    try:
+        if put_if_unchanged(client, puts, present, bulk=True):
+            yield puts
+    except LimitExceeded as error:
+        if error.reason != "LIMIT_EXCEEDED":
+            raise
+        for part in checked_parts(client, puts):
+            if not put_if_unchanged(client, part, present):
+                return
+            yield part
 
 
 def put_if_unchanged(
