@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 from tests.faults import traffic
 
@@ -22,10 +23,12 @@ async def client_program(
     environment: Mapping[str, str] = os.environ,
     *,
     inside: Sequence[str] = (),
+    source: Path | None = None,
 ) -> AsyncIterator[None]:
     """Runs the program during the block, and then appends its failures to `failures`.
 
-    `inside` is a command prefix that makes the program run in a network namespace.
+    `inside` is a command prefix that makes the program run in a network namespace. If `source` is given, the program
+    must have imported the client library of the source tree in that folder.
     """
     program = await asyncio.create_subprocess_exec(
         *(*inside, sys.executable, "-P", traffic.__file__, name, ",".join(endpoints)),
@@ -44,6 +47,8 @@ async def client_program(
         print(f"{name}: {report['writes']} writes, {report['reads']} reads", flush=True)
         failures += [f"{name}: {failure}" for failure in report["failures"]]
         assert report["writes"] and report["reads"]
+        if source is not None:
+            assert Path(report["library"]).is_relative_to(source / "client"), report["library"]
     finally:
         if program.returncode is None:
             program.kill()

@@ -38,8 +38,14 @@ class Fleet:
     """A cluster whose members connect to each other through proxies, or directly."""
 
     def __init__(
-        self, folder: Path, count: int, proxied: bool, environment: Mapping[str, str] | None = None
+        self,
+        folder: Path,
+        count: int,
+        proxied: bool,
+        environment: Mapping[str, str] | None = None,
+        connect: Callable[[list[str]], aio.Client] = aio.connect,
     ) -> None:
+        """`connect` creates the client that asks the nodes for their status."""
         self.folder = folder
         # The port range has room for the nodes that join later.
         self.nodes = plan_nodes(folder, count, find_base_port(count + JOINING_MAX))
@@ -56,6 +62,7 @@ class Fleet:
         self._started_s: dict[int, float] = {}
         self._starting = [asyncio.Lock() for _ in self.nodes]
         self._paused: set[int] = set()
+        self._connect = connect
         self._client: aio.Client | None = None
         self.links = Links({i: node.peer for i, node in enumerate(self.nodes, 1)})
         self._proxied = proxied
@@ -65,7 +72,7 @@ class Fleet:
     async def __aenter__(self) -> Self:
         self.folder.mkdir(parents=True, exist_ok=True)
         await self.links.start()
-        self._client = aio.connect(self.endpoints)
+        self._client = self._connect(self.endpoints)
         return self
 
     async def __aexit__(self, *exc: object) -> None:

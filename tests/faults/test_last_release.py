@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ from tests.faults.client_program import client_program
 from tests.faults.fleet import Fleet
 from tests.faults.upgrade import (
     DOCUMENT,
+    PASSWORD,
     SMALL_JOURNAL,
     TIMEOUT_S,
     add_user,
@@ -25,6 +28,7 @@ from tests.faults.upgrade import (
     texts_of,
     wait_for_version,
 )
+from tests.support.certificates import Authority, MemberFiles
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
@@ -36,6 +40,8 @@ RELEASES = [
     pytest.param(releases.V0_5_0, "0.5.0", 5, id="last"),
 ]
 """The releases, each with the version that it reports and its data format."""
+EXPIRY_S = 12.0
+"""This time exceeds the TTLs of the registrations and locks of `traffic.py`, so they only last if they are renewed."""
 
 
 async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int) -> None:
@@ -100,4 +106,72 @@ async def test_an_upgrade_and_the_way_back(
             assert await client.get("/owned") is not None
         await fleet.wait_digests_equal()
         assert await texts_of(client, DOCUMENT) == ["final", "back", "new", "old", "archived"]
+        assert not failures and not fleet.ended
+
+
+async def enable_auth(root: aio.Client) -> None:
+    """Adds the user ann, who may only use the folders that `traffic.py` needs, and enables authentication."""
+    await root.add_role("traffic")
+    for folder in ("/traffic/", "/sessions/", "/services/", "/locks/"):
+        await root.grant_permission("traffic", "read-write", folder, prefix=True)
+    for user, role in (("root", "root"), ("ann", "traffic")):
+        await root.add_user(user, PASSWORD)
+        await root.grant_role(user, role)
+    await root.enable_auth()
+
+
+async def test_the_way_there_and_back_with_tls_and_authentication(tmp_path: Path) -> None:
+    release, version, held = RELEASES[-1].values
+    old, new = releases.unpack(release, tmp_path / "old"), releases.TOP
+    if old is None:
+        pytest.skip(f"the history does not contain {release}")
+    authority = Authority(tmp_path)
+    connect = partial(aio.connect, tls=aio.Tls(authority.file), timeout_s=TIMEOUT_S)
+    as_root = partial(connect, user="root", password=PASSWORD)
+    as_ann = {
+        "COORDINATOR_CACERT": str(authority.file),
+        "COORDINATOR_USER": "ann",
+        "COORDINATOR_PASSWORD": PASSWORD,
+    }
+    failures: list[str] = []
+
+    async def check_members(running: str, format_in_use: int) -> None:
+        await wait_for_status(fleet, [running] * 3, format_in_use)
+        for endpoint in fleet.endpoints:
+            async with connect(endpoint) as anonymous:
+                with pytest.raises(aio.LoginFailed):
+                    await anonymous.get("/sessions/old")
+
+    async with (
+        Fleet(tmp_path / "fleet", 3, proxied=False, connect=as_root) as fleet,
+        as_root(fleet.endpoints) as root,
+    ):
+        for number, node in enumerate(fleet.nodes, 1):
+            files = MemberFiles(tmp_path, node.name)
+            files.certify(authority)
+            files.trust(authority)
+            # The clients have no certificates, so only their passwords identify them.
+            options = files.options("tls_", "peer_tls_")
+            fleet.options[number] = [each for each in options if "--tls-client-ca" not in each]
+        fleet.sources = dict.fromkeys(fleet.numbers, old)
+        await fleet.start()
+        await wait_for_status(fleet, [version] * 3, held)
+        await enable_auth(root)
+        fleet.options = {n: [*options, "--hold-format"] for n, options in fleet.options.items()}
+        program = partial(client_program, endpoints=fleet.endpoints, failures=failures)
+        async with (
+            program("new", environment=as_ann | releases.environment(new), source=new),
+            program("old", environment=as_ann | releases.environment(old), source=old),
+        ):
+            await check_members(version, held)
+            for source, running in ((None, BUILD), (old, version), (None, BUILD)):
+                for number in fleet.numbers:
+                    await switch(fleet, number, source)
+                await check_members(running, held)
+                await asyncio.sleep(EXPIRY_S)
+            await root.finalize_upgrade()
+            await wait_for_status(fleet, [BUILD] * 3, VERSION)
+        for name in ("old", "new"):
+            assert [each.author for each in await root.history(f"/traffic/{name}/last")] == ["ann"]
+        await fleet.wait_digests_equal()
         assert not failures and not fleet.ended

@@ -4,7 +4,7 @@
 
 It prints "begun", uses the cluster until its standard input ends, and then prints its counts and failures as JSON. It
 only needs the client library, and only features of the first release, so it also runs with old versions. Variables such
-as COORDINATOR_CACERT enable TLS.
+as COORDINATOR_CACERT enable TLS, and COORDINATOR_USER and COORDINATOR_PASSWORD make the program log in.
 """
 
 from __future__ import annotations
@@ -159,7 +159,7 @@ async def main() -> None:
         traffic = Traffic(client, name)
         await traffic.run()
     done = {"writes": len(traffic.written) + traffic.queued, "reads": traffic.reads}
-    print(json.dumps({**done, "failures": traffic.failures}), flush=True)
+    print(json.dumps({**done, "library": aio.__file__, "failures": traffic.failures}), flush=True)
 
 
 if __name__ == "__main__":
