@@ -10,8 +10,10 @@ from dataclasses import replace
 import pytest
 
 from coordinator.consensus import own_address
+from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.settings import split_address
 from coordinator.consensus.transport import TcpTransport
+from tests.support.certificates import Authority
 from tests.support.waiting import until
 from tests.unit.consensus.sockets import NotedListener, free_peers, make_settings
 
@@ -20,6 +22,15 @@ from tests.unit.consensus.sockets import NotedListener, free_peers, make_setting
 def quickly(monkeypatch):
     monkeypatch.setattr(own_address, "PROBE_S", 0.2)
     monkeypatch.setattr(own_address, "PAUSE_S", 0.01)
+
+
+@pytest.fixture(params=["plain", "tls-optional", "tls-required"])
+def tls(request, tmp_path) -> PeerTls | None:
+    if request.param == "plain":
+        return None
+    authority = Authority(tmp_path)
+    files = (*authority.certify("node", "n1"), authority.file)
+    return PeerTls("n1", *files, required=request.param == "tls-required")
 
 
 @contextlib.asynccontextmanager
@@ -72,7 +83,8 @@ async def test_a_host_name_gets_time_to_lead_to_the_member(
     assert ("does not listen at its stored address" in caplog.text) == warns
 
 
-async def test_a_forwarded_port_passes_and_another_listener_does_not():
+async def test_a_forwarded_port_passes_and_another_listener_does_not(tls, caplog):
+    """A probe is never encrypted. A member with TLS must recognize its own, and not warn of those of others."""
     *peers, spare = free_peers(3)
     forwarding = False
 
@@ -86,11 +98,14 @@ async def test_a_forwarded_port_passes_and_another_listener_does_not():
 
     async with (
         await asyncio.start_server(accept, *split_address(peers[0].address)),
-        running(tuple(peers), spare.address, advertised_address=peers[0].address) as transport,
+        running(
+            tuple(peers), spare.address, advertised_address=peers[0].address, tls=tls
+        ) as transport,
     ):
         await until(lambda: transport.own_address.astray)
         forwarding = True
         assert await passes(transport)
+    assert "closed the connection" not in caplog.text
 
 
 async def test_the_advertised_address_counts_where_no_probe_tells():
