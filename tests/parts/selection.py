@@ -20,6 +20,7 @@ LONG = (
     "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
     "tests/cluster/test_etcd_registries.py",
     "tests/faults/test_rounds.py::test_many_rounds",
+    "tests/faults/test_last_release.py::test_the_way_there_and_back_with_tls_and_authentication",
     "tests/faults/test_memory.py",
     "tests/faults/test_operations.py",
     "tests/simulation/test_seeds.py::test_many_seeds",
