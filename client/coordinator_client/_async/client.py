@@ -442,7 +442,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         A service is listed if any key exists below `/services/NAME/`, even if the service has no instances.
 
         A user who may not read the whole service registry gets only the services that this user may discover. For such
-        a user, a service is listed only if it has an instance or a proxy.
+        a user, a service is listed only if it has an instance or a proxy, such as a load balancer (see
+        `Client.set_service_proxies`).
         """
         try:
             found = await self.children(layout.ROOT, local=local)

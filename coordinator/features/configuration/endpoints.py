@@ -249,8 +249,8 @@ class MergedQuery(Struct, kw_only=True):
     platform: Annotated[
         str,
         Meta(
-            description="The cloud platform on which the program runs, such as `kubernetes`. It selects the "
-            "parts of documents that apply only on that platform."
+            description="The cloud platform on which the program runs, such as `kubernetes`. Sections of "
+            "documents that are restricted to another platform are left out."
         ),
     ] = NO_PLATFORM
     next: Annotated[

@@ -45,7 +45,10 @@ class RunningProgram(Struct, kw_only=True):
     profiles: tuple[str, ...]
     label: str
     revision: Annotated[
-        int, Meta(description="The revision of the newest document that the program has loaded.")
+        int,
+        Meta(
+            description="The revision of the newest configuration document that the program has loaded."
+        ),
     ]
     current: Annotated[
         bool,

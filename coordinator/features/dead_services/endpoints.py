@@ -54,8 +54,8 @@ class DeadServiceList(Struct, kw_only=True):
     down: Annotated[
         list[str],
         Meta(
-            description="The services that have critical instances and no healthy instance. Only the first 1000 by "
-            "name are listed."
+            description="The services that have instances in the state `critical`, and no healthy instance. Only the "
+            "first 1000 by name are listed."
         ),
     ]
     display_names: DisplayNames | UnsetType = UNSET

@@ -34,7 +34,7 @@ class Share(Struct, kw_only=True):
 
 
 class Group(Struct, kw_only=True):
-    """The users who meet one condition of a flag's targeting rule, and none of the conditions before it."""
+    """The users who have the same first matching condition in a flag's targeting rule."""
 
     when: Annotated[
         Any,

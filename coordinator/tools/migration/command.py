@@ -92,8 +92,9 @@ def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Comman
                 metavar="COUNT",
                 help="Don't ask for confirmation if at most COUNT items are to be deleted from the target because the "
                 "source lacks them. By default, the command asks before it deletes more than 100 items of one "
-                "kind, such as keys. It also asks before it deletes all items of one kind, or more than 10 if that "
-                "is over half of them. This guards against a source that is empty by mistake, or is "
+                "kind, such as keys. It also asks if no item of a kind would be left, or if it would delete "
+                "more than half of the items of a kind (and more than 10 items). "
+                "This guards against a source that is empty by mistake, or is "
                 "the wrong cluster.",
             ),
             click.option(
