@@ -1,6 +1,6 @@
 /* An INEXACT record does not say how far its member must catch up, so the member learns that by a read. */
 
-/* Nobody can be elected without the vote of l. The read then needs no answers, which its member could not give.
+/* Nobody can be elected without the vote of l. The read then needs no answers, which its member may be unable to give.
  * Code: Membership.is_irreplaceable */
 #define IRREPLACEABLE(l)  (HAS(voters[l], l) && SIZE(voters[l]) <= 2 && NO_CHANGE_UNDER_WAY(l))
 

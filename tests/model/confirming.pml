@@ -70,8 +70,8 @@ ACTION(keep_alive(l, m), WHEN role[l] == LEADER && m != l && MAY_NAME_TERM(m)) {
 
 /* ---- With a probe ---- */
 
-/* Member m waits for probe[m], which is IDLE, RUNNING, or has SUCCEEDED and keeps its index. In this file, m is the
- * leader, and its probe serves the reads and keep-alives of all clients. */
+/* Member m waits for probe[m], which is IDLE, RUNNING, or has SUCCEEDED and keeps its index. Until catching_up.pml,
+ * assume that m is the leader, whose probe serves the reads and keep-alives of all clients. */
 typedef Probe {
     byte in_term;      /* This is the leader's term while the probe runs, and otherwise NO_TERM. */
     byte answers;      /* These members have answered. */
@@ -99,7 +99,8 @@ inline open_probe(l, m) {
 #define ANSWERS(voter, l)  (voter != l && HAS(voters[l], voter) && term[voter] <= term[l] && COUNTS_FOR(voter, l))
 
 /* The probe reaches all voters, which is the worst case, and may do so again later. Answering changes nothing on disk.
- * The leader tallies once a current voter has answered, and includes the answers of members that it has removed since.
+ * The leader tallies once a current voter has answered, or if it is the sole voter. It includes the answers of members
+ * that it has removed since.
  * Code: Dispatcher._accept_leader, Reads.handle_probe_ack, Reads._finish_probe */
 ACTION(gather_answers(m), WHEN PROBE_RUNNING(m)) {
     prober = leader[probe[m].in_term];

@@ -9,8 +9,9 @@
  *   it votes for                       its partner, or a candidate whose log   its partner
  *                                      reaches the recorded end
  *   it acknowledges and answers to     any leader                              its partner
- *   it has caught up when its log has  the recorded end                        the result of a new read
+ *   it has caught up when it reaches   the recorded end                        the result of a new read
  *
+ * A log reaches the recorded end if it is at least as up to date.
  * A partner is the only other member. It belongs to every majority, so it has all committed entries. A vote by an
  * EXACT record is safe because the member could have granted it without the loss, too. With an INEXACT record, the
  * member may have forgotten a term, so it could support a replaced leader. */
@@ -33,7 +34,7 @@ short truncated[MEMBERS];     /* These entries return if the journal loses the p
 
 /* The lost entries may have changed the members, so it is not enough that the log of m has just the two voters:
  *   - m may have removed c and committed alone, which ex_partners reveals.
- *   - A third member may have joined, which `met` reveals.
+ *   - A third member may have become a voter, which `met` reveals.
  *   - The removal of a third member may not be committed. Any committed prefix may serve as the commit index of m.
  * Code: _partner, partner_of */
 #define IS_PARTNER(m, c)  ( \
@@ -68,7 +69,7 @@ inline forget_term_and_vote(m) {
     EACH_MEMBER(i) { DROP(votes[i], ONLY(m)) }
 }
 
-/* The loss may undo a truncation. So m gets a log that it once had, that of the leader of term t, cut anywhere. It
+/* The loss may undo a truncation. So m gets what it once had of the log of term t, cut anywhere. It
  * finds a record of the given kind. An INEXACT record is taken at its worst: it reveals the loss, and nothing else.
  * Code: Recovery.__init__, Recovery._compare, JournalEnd.merged, EndFile.read, VoteCount.receive */
 ACTION(lose_tail(m, t, kind), WHEN t <= term[m]) {

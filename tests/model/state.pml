@@ -1,5 +1,5 @@
 /* A log is a set of entries, such as {e1, e2, e3}. Its second entry is written {e2}, and the index 2 is {e1, e2}.
- * So INCLUDES(a, b) means that a has reached b.
+ * So INCLUDES(log, index) means that the log has all entries up to that index.
  * The types only give sizes. Everything begins as 0, which is also false and the empty set NONE.
  * A variable without a declaration, such as `entry`, is local to the action or procedure that sets it. */
 
