@@ -132,6 +132,8 @@ def explain(name: str, access: str | None, key: bytes | None, **keys: Any) -> No
     """Shows whether a user may access keys, and why.
 
     Examples: `coordctl auth explain ann read /shop/ --prefix` and `coordctl auth explain ann --register payments`.
+
+    The command needs the role root. Other users can ask about their own rights with `GET /api/v1/explain`.
     """
     asked = chosen(access, key, **keys)
     with options().connect() as client:

@@ -169,7 +169,8 @@ def show_written(
     type=click.FloatRange(min=0),
     metavar="DAYS",
     help="List only flags that can probably be deleted. Such a flag has not changed for DAYS days. In addition, it "
-    "either was not evaluated in that time or gives all users the same value.",
+    "either was not evaluated in that time or gives all users the same value. This option needs the right to read "
+    "all keys below /flags-evaluated/.",
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
@@ -252,6 +253,8 @@ def put(name: str, definition: str | None) -> None:
 
     If the flag was switched off, it stays off. If the scheduled increases of its rollout percentage were stopped, they
     restart only if DEFINITION has a different schedule.
+
+    Both safeguards need the right to read the flag. Without it, a new definition can switch the flag on again.
 
     DEFINITION also overwrites anything that you set earlier with `flag on` or `flag rollout`. The command tells you if
     some users lose the `on` variant as a result.
@@ -444,8 +447,11 @@ def import_flags(file: BinaryIO) -> None:
     """Imports the flags from FILE, which has flagd's format in JSON or YAML. Use - for standard input.
 
     Existing flags with the same names are replaced, but a flag that was switched off stays off. If the scheduled
-    increases of a flag's rollout percentage were stopped, importing the same schedule does not restart them. Parts of
-    the file that are not imported are listed on standard error.
+    increases of a flag's rollout percentage were stopped, importing the same schedule does not restart them.
+
+    Both safeguards need the right to read the flag. Without it, a new definition can switch the flag on again.
+
+    Parts of the file that are not imported are listed on standard error.
     """
     try:
         found = read_flagd(file.read())

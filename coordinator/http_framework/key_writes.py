@@ -37,7 +37,13 @@ from coordinator.state.results import (
     TxnResult,
 )
 
-Name = Annotated[bytes, Meta(description="The key, percent-encoded. It may contain any bytes.")]
+Name = Annotated[
+    bytes,
+    Meta(
+        description="The key, percent-encoded. It may contain any bytes. In a path, leave out the key's first "
+        "slash: `/api/v1/keys/shop/a` is the key `/shop/a`."
+    ),
+]
 
 
 class Replace(Struct, kw_only=True):

@@ -138,7 +138,9 @@ def _type(schema: Document) -> str:
 
 
 def _meaning(schema: Document, required: bool) -> str:
-    parts = ["Required." * required, inline(schema.get("description", ""))]
+    # A field that may be null has its description in the alternative that is not null.
+    described = [each for each in (schema, *schema.get("anyOf", ())) if "description" in each]
+    parts = ["Required." * required, inline(described[0]["description"]) if described else ""]
     if schema.get("default"):
         parts.append(f"Default: `{json.dumps(schema['default'])}`.")
     if schema.get("maximum", 1 << 31) < (1 << 31) - 1:

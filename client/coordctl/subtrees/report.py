@@ -112,7 +112,7 @@ class Report:
             if note:
                 self.tell(f"warning: {output.key(item.key)}: {note}")
             if outcome != mover.SAME and item.session and change.origin == item.key:
-                self.tell(f"{output.key(item.key)} returns to the open session {item.session}")
+                self.tell(f"{output.key(item.key)} returns to its session {item.session}")
             self.counts[_DONE[outcome]] += not item.is_folder
             if outcome == mover.DELETED or (self.dry_run and outcome != mover.SAME):
                 self.name((_PLANNED if self.dry_run else _DONE)[outcome], item)

@@ -41,9 +41,11 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Restores the keys that a revision changed or deleted, and deletes the keys that it created.
 
     Restored keys get their ZooKeeper ACLs, Consul flags and sessions back. Locks, and keys whose session has ended, are
-    not restored. A key with a TTL is restored if it was deleted less than one TTL ago, and its TTL then starts over.
-    The cluster remembers the last 20,000 TTLs of deleted or overwritten keys; a key whose TTL is forgotten is not
-    restored.
+    not restored. The command names them, and still exits with 0.
+
+    A key with a TTL is restored if it was deleted less than one TTL ago, and its TTL then starts over. Only root, or
+    the user who set the TTL, may restore it. The cluster remembers the last 20,000 TTLs of deleted or overwritten keys;
+    a key whose TTL is forgotten counts as one whose session has ended.
 
     If a later revision has changed a key again, the command leaves that key as it is, reports it, and exits with 1. If
     any key can't be restored, the command deletes none of the keys that the revision created, so that undoing a move

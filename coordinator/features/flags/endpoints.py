@@ -106,7 +106,7 @@ SwitchedOff = Annotated[
 class FlagPath(Struct, kw_only=True):
     """The parameter that names a flag."""
 
-    key: str
+    key: Annotated[str, Meta(description="The name of the flag, without the prefix `/flags/`.")]
 
 
 class FlagQuery(FlagPath, kw_only=True):
