@@ -238,6 +238,9 @@ async def test_stopping_cancels_a_snapshot(tmp_path: Path, monkeypatch: pytest.M
         def read(self) -> Callable[[], bytes]:
             return lambda: b"x"
 
+        def supplement(self) -> bytes:
+            return b""
+
         def release(self) -> None:
             released.append(self)
 
