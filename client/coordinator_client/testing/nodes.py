@@ -218,6 +218,7 @@ class Nodes(Sequence[Node]):
                 for node in self._nodes:
                     node.start()
                 self.wait_ready()
+                self._check_identities()
                 return self
             except NodeError as error:
                 self.close()
@@ -288,6 +289,20 @@ class Nodes(Sequence[Node]):
         traceback: TracebackType | None,
     ) -> None:
         self.close()
+
+    def _check_identities(self) -> None:
+        """Raises NodeError if a node of another cluster, such as that of a parallel test, answers at an endpoint."""
+        for node in self._nodes:
+            try:
+                with connect(node.endpoint, timeout_s=START_TIMEOUT_S) as client:
+                    peers = [member.peer_address for member in client.members()]
+            except CoordinatorError as error:
+                node.check()
+                raise NodeError(f"{node.name} does not serve: {error}") from error
+            if node.peer not in peers:
+                raise NodeError(
+                    f"{node.name} can't listen on {node.endpoint}: another cluster answers there"
+                )
 
     def _plan(self, attempt: int) -> None:
         folder = self._folder / f"attempt-{attempt}" if attempt > 1 else self._folder

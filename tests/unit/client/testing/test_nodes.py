@@ -85,3 +85,16 @@ def test_nodes_end_with_a_killed_program(tmp_path: Path) -> None:
         assert select.select([end], [], [], 10)[0]
     finally:
         os.close(end)
+
+
+@pytest.mark.ci
+def test_another_cluster_that_takes_a_chosen_port_is_not_used(tmp_path, monkeypatch):
+    with Nodes(tmp_path / "other", 1) as other:
+        taken = int(other[0].endpoint.rpartition(":")[2])
+        draws = iter([[taken, *find_free_ports(1)]])
+        monkeypatch.setattr(
+            "coordinator_client.testing.nodes.find_free_ports",
+            lambda count: next(draws, None) or find_free_ports(count),
+        )
+        with Nodes(tmp_path / "own", 1) as own:
+            assert own.endpoints != other.endpoints
