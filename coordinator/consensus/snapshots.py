@@ -141,7 +141,7 @@ class SnapshotStore:
         return self._slices(snapshot.name, snapshot.size)
 
     def supplement(self, snapshot: Snapshot) -> bytes:
-        """Returns the supplement as it was written; empty if the file has none. Raises DamageError or OSError."""
+        """Returns the stored `Capture.supplement`; empty if the file has none. Raises DamageError or OSError."""
         frame = self._skippable_frame(
             snapshot.name, snapshot.size, _SUPPLEMENT_MAGIC, _SLICE_SIZE_BYTES_MAX
         )

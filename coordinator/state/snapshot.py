@@ -180,7 +180,7 @@ class Capture:
         return part
 
     def supplement(self) -> bytes:
-        """Encodes the ended sessions of keys with a TTL, which are stored beside the stream. May run on any thread."""
+        """Encodes the ended sessions of keys with a TTL, for the snapshot file. May run on any thread."""
         return self._encode_ended_ttls()
 
     def release(self) -> None:
@@ -388,7 +388,7 @@ class Prepared:
     def __init__(self, parts: StateParts) -> None:
         self._parts: StateParts | None = parts
         self.ended_ttls = EndedTtls()
-        """Empty, unless the caller loads the snapshot's supplement into it."""
+        """The ended sessions of keys with a TTL. The caller of `prepare` may load them from the snapshot file."""
 
     def take(self) -> StateParts:
         """Returns the components of the state. Works only once, as two state machines must not share them."""
