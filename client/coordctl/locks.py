@@ -32,7 +32,16 @@ from coordinator_common import validation
 FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
 KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
 NOTICE_SHARE = 0.2
-"""The longest time that a command gets to shut down before its lock expires, as a fraction of the lock's TTL."""
+"""How long before its lock expires a command gets SIGTERM at the earliest, as a fraction of the lock's TTL.
+
+With a larger fraction, a shorter outage of the cluster would end the command.
+"""
+KILL_MARGIN_SHARE = 0.05
+"""How long before its lock expires a command gets SIGKILL, as a fraction of the lock's TTL.
+
+A busy machine needs this time to find and end all processes before the next holder starts.
+"""
+KILL_MARGIN_S_MAX = 0.5
 NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
 """With --hold-at-least, these exit codes always mean that the command was not run on this host."""
 
@@ -124,13 +133,15 @@ def lock(
                     _acquire(wanted, name, wait_s)
             session = wanted.session
             assert session is not None
+            kill_margin_s = min(KILL_MARGIN_S_MAX, session.ttl_s * KILL_MARGIN_SHARE)
             child = Child(
                 command,
                 variables={FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()},
                 may_run=lambda: maybe_held(wanted),
                 kill_after_s=kill_after,
                 remaining_s=lambda: session.remaining_s,
-                notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE),
+                notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE - kill_margin_s),
+                kill_margin_s=kill_margin_s,
                 kill_daemons=kill_daemons,
                 daemon_warning=f"these processes run on without lock {name} (--kill-daemons would end them)",
             )

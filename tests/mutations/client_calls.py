@@ -117,7 +117,7 @@ MUTATIONS = [
     of_coordctl(
         "a-command-ends-at-its-deadline",
         "processes/child",
-        "now_s + remaining_s - KILL_S",
+        "now_s + remaining_s - self._kill_margin_s",
         "math.inf",
         "tests/unit/cli/test_child.py::test_the_last_deadline_stands",
     ),

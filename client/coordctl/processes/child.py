@@ -38,8 +38,6 @@ POLL_S = 0.1
 LINGER_S = 0.5
 """How long processes may outlive the command before they get SIGTERM, so that a `tee` can write its last lines."""
 KILL_AFTER_S = 5.0
-KILL_S = 0.05
-"""How long before the deadline SIGKILL is sent, so that all processes are dead by the deadline."""
 LEFT_BEHIND = "ending the processes that the command has left behind"
 SETSID_ADVICE = "; run a server in the foreground, or start with setsid what should go on"
 NAMED_MAX = 100
@@ -83,6 +81,7 @@ class Child:
         kill_after_s: float = KILL_AFTER_S,
         remaining_s: Callable[[], float] = lambda: math.inf,
         notice_s: float = 0.0,
+        kill_margin_s: float = 0.0,
         kill_daemons: bool = False,
         daemon_warning: str = "these processes run on after the command",
     ) -> None:
@@ -96,8 +95,8 @@ class Child:
         passed on, but no SIGKILL follows.
 
         `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
-        process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGTERM
-        `notice_s` seconds before the deadline.
+        process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGKILL
+        `kill_margin_s` seconds before the deadline, and SIGTERM `notice_s` seconds before SIGKILL.
 
         A daemon is a process in another Unix session whose parent has ended. It outlives the command, unless
         `kill_daemons` is set, `may_run` has returned False, or this process was told to stop while the daemon ran.
@@ -111,6 +110,7 @@ class Child:
         self._kill_after_s = kill_after_s
         self._remaining_s = remaining_s
         self._notice_s = notice_s
+        self._kill_margin_s = kill_margin_s
         self._kill_daemons = kill_daemons
         self._daemon_warning = daemon_warning
         self._signals = Mailbox[int]()
@@ -177,7 +177,7 @@ class Child:
         # Read the clock first, so that a pause between the two calls can only make the deadline earlier.
         now_s, remaining_s = clock.now_s(), self._remaining_s()
         if remaining_s > 0:
-            self._deadline_s = now_s + remaining_s - KILL_S
+            self._deadline_s = now_s + remaining_s - self._kill_margin_s
         return self._deadline_s - self._notice_s, self._deadline_s
 
     def _step(self, job: Job, control: JobControl | None) -> None:

@@ -14,7 +14,8 @@ from click.testing import CliRunner
 
 from coordctl import locks
 from coordctl.commands import root
-from coordinator_client import Client, connect
+from coordctl.processes.job import Job
+from coordinator_client import Client, Session, connect
 from coordinator_client._process import clock
 from tests.support.waiting import wait_until
 from tests.unit.cli.test_child import DETACHED, exists, linux_only
@@ -90,7 +91,7 @@ def test_a_signal_ends_the_wait_and_frees_its_place(stage: StageThread, client: 
 
 def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client: Client) -> None:
     stubborn = "trap '' TERM; sleep 60 & trap 'echo asked; exit 0' TERM; echo ready; wait"
-    with locking(stage, "--ttl", "2", "--kill-after", "1", "--", "sh", "-c", stubborn) as holder:
+    with locking(stage, "--ttl", "4", "--kill-after", "1", "--", "sh", "-c", stubborn) as holder:
         assert holder.stdout.readline() == "ready\n"
         with locking(stage, "--ttl", "2", *SHOW) as waiter:
             wait_until(lambda: len(contenders(client)) == 2, 30)
@@ -119,10 +120,10 @@ def test_a_command_that_was_ended_is_no_success(stage: StageThread, tmp_path, mo
 
 @linux_only
 @pytest.mark.parametrize("kill", [os.kill, os.killpg])
-@pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
-def test_the_work_has_ended_when_the_next_holder_starts(stage, client, kill, number) -> None:
+@pytest.mark.parametrize(("number", "ttl"), [(signal.SIGSTOP, "10"), (signal.SIGKILL, "2")])
+def test_the_work_has_ended_when_the_next_holder_starts(stage, client, kill, number, ttl) -> None:
     with locking(
-        stage, "--ttl", "2", "--", "sh", "-c", f"trap '' TERM; {DETACHED} & wait"
+        stage, "--ttl", ttl, "--", "sh", "-c", f"trap '' TERM; {DETACHED} & wait"
     ) as holder:
         assert holder.stdout.readline() == "ready\n"
         work = int(holder.stdout.readline())
@@ -139,3 +140,16 @@ def test_a_command_goes_on_after_a_step_of_the_clock(stage, tmp_path, monkeypatc
     script = ': > "$0"; sleep 0.5; exit 7'
     arguments = "--endpoints", stage.addresses, "lock", "job", "--", "sh", "-c", script, str(ready)
     assert CliRunner().invoke(root, arguments).exit_code == 7
+
+
+@pytest.mark.parametrize(("ttl_s", "margin_s"), [(4, 0.2), (10, 0.5), (150, 0.5)])
+def test_a_busy_machine_has_time_to_kill_the_work(stage, monkeypatch, ttl_s, margin_s) -> None:
+    """SIGKILL is due well before the lock expires, and SIGTERM only in the last fifth of the TTL."""
+    expires_at_s, deadlines = clock.now_s() + 1000, []
+    monkeypatch.setattr(Session, "remaining_s", property(lambda _: expires_at_s - clock.now_s()))
+    monkeypatch.setattr(Job, "set_deadline", lambda _, *times_s: deadlines.append(times_s))
+    arguments = f"lock job --ttl {ttl_s} --kill-after 30 -- true".split()
+    assert CliRunner().invoke(root, ["--endpoints", stage.addresses, *arguments]).exit_code == 0
+    terminate_at_s, kill_at_s = max(deadlines)
+    assert kill_at_s <= expires_at_s - margin_s
+    assert kill_at_s - terminate_at_s == pytest.approx(ttl_s / 5 - margin_s)
