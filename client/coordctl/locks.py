@@ -41,6 +41,7 @@ KILL_MARGIN_SHARE = 0.05
 
 A busy machine needs this time to find and end all processes before the next holder starts.
 """
+KILL_MARGIN_S_MIN = 0.05
 KILL_MARGIN_S_MAX = 0.5
 NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
 """With --hold-at-least, these exit codes always mean that the command was not run on this host."""
@@ -80,7 +81,7 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     show_default=True,
     help="Seconds to wait between SIGTERM and SIGKILL. coordctl sends these signals to COMMAND if the lock is lost, "
     "and to any processes that COMMAND leaves behind. If the lock can't be renewed, coordctl stops COMMAND before "
-    "the lock expires, and waits at most a fifth of --ttl between the two signals.",
+    "the lock expires, and sends both signals within the last fifth of --ttl.",
 )
 @click.option(
     "--kill-daemons",
@@ -133,14 +134,14 @@ def lock(
                     _acquire(wanted, name, wait_s)
             session = wanted.session
             assert session is not None
-            kill_margin_s = min(KILL_MARGIN_S_MAX, session.ttl_s * KILL_MARGIN_SHARE)
+            notice_s, kill_margin_s = _shutdown_times(session.ttl_s, kill_after)
             child = Child(
                 command,
                 variables={FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()},
                 may_run=lambda: maybe_held(wanted),
                 kill_after_s=kill_after,
                 remaining_s=lambda: session.remaining_s,
-                notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE - kill_margin_s),
+                notice_s=notice_s,
                 kill_margin_s=kill_margin_s,
                 kill_daemons=kill_daemons,
                 daemon_warning=f"these processes run on without lock {name} (--kill-daemons would end them)",
@@ -161,6 +162,13 @@ def lock(
         print_error(f"the command failed with exit code {code}")
         code = EXIT_FAILED
     click.get_current_context().exit(code)
+
+
+def _shutdown_times(ttl_s: float, kill_after_s: float) -> tuple[float, float]:
+    """Returns the seconds from SIGTERM to SIGKILL, and from SIGKILL to the expiry of a lock that is not renewed."""
+    margin_s = min(max(ttl_s * KILL_MARGIN_SHARE, KILL_MARGIN_S_MIN), KILL_MARGIN_S_MAX)
+    notice_s_max = max(0.0, ttl_s * NOTICE_SHARE - margin_s)
+    return min(kill_after_s, notice_s_max), margin_s
 
 
 def _require_program(program: str) -> None:

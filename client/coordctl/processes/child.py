@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from coordctl.options import warn
+from coordctl.options import EXIT_FAILED, warn
 from coordctl.processes import group_signals, job_control
 from coordctl.processes.descendants import Process
 from coordctl.processes.job import Job, started
@@ -95,8 +95,9 @@ class Child:
         passed on, but no SIGKILL follows.
 
         `remaining_s` returns the seconds until all processes must have ended. That deadline is enforced even while this
-        process is suspended. If `remaining_s` returns 0, the previous deadline stays. The processes get SIGKILL
-        `kill_margin_s` seconds before the deadline, and SIGTERM `notice_s` seconds before SIGKILL.
+        process is suspended. If `remaining_s` returns 0, the previous deadline stays; if there is none, the command is
+        not started. The processes get SIGKILL `kill_margin_s` seconds before the deadline, and SIGTERM `notice_s`
+        seconds before SIGKILL.
 
         A daemon is a process in another Unix session whose parent has ended. It outlives the command, unless
         `kill_daemons` is set, `may_run` has returned False, or this process was told to stop while the daemon ran.
@@ -120,12 +121,17 @@ class Child:
         """For each signal in REQUESTS_TO_END, the processes that were running when that signal last arrived."""
         self._fatal_signal = 0
         self._terminated = self._terminated_other_groups = False
-        self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
+        self._terminate_at_s = self._kill_at_s = math.inf
+        self._deadline_s = -math.inf
         self.cut_short = False
         """Whether the command had to end early, because `may_run` returned False or the deadline came near."""
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
+        terminate_at_s, kill_at_s = self._deadline()
+        if kill_at_s == -math.inf:
+            self.cut_short = True
+            return EXIT_FAILED
         alone = job_control.started_alone()
         own_group = bool(self._before_end) or alone or not group_signals.available()
         handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))
@@ -138,7 +144,7 @@ class Child:
                 self._signals.put,
                 shared_group=None if own_group else self._group_signals,
                 terminal=alone,
-                deadline=self._deadline(),
+                deadline=(terminate_at_s, kill_at_s),
             ) as job,
             job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
         ):

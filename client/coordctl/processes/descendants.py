@@ -78,13 +78,16 @@ def send(targets: Iterable[int], number: int) -> None:
             os.kill(target, number)
 
 
-def send_together(choose: Callable[[], list[Process]], group: int, number: int) -> None:
+def send_together(
+    choose: Callable[[], list[Process]], group: int, number: int, within_s: float = STOP_S_MAX
+) -> None:
     """Sends a signal, and then SIGCONT, to a process group and to the processes that `choose` returns.
 
-    The processes outside the group are stopped first, so that they can't start a child that misses the signal.
+    The processes outside the group are stopped first, so that they can't start a child that misses the signal. The
+    wait for them to stop ends after `within_s` seconds at the latest.
     """
     targets: dict[int, None] = {}
-    until_s, at_rest = time.monotonic() + STOP_S_MAX, False
+    until_s, at_rest = time.monotonic() + min(within_s, STOP_S_MAX), False
     while True:
         found = [each for each in choose() if each.group != group]
         new = dict.fromkeys(each.id for each in found if each.id not in targets)

@@ -151,7 +151,9 @@ class Keeper:
             if not self._expired and now_s() >= self._terminate_at_s:
                 self._expired = True
                 self._report("expired")
-                descendants.send_together(self._find, self._command, signal.SIGTERM)
+                # Finding and stopping the processes for SIGTERM takes time, which must not delay SIGKILL.
+                if (notice_s := self._kill_at_s - now_s()) > 0:
+                    descendants.send_together(self._find, self._command, signal.SIGTERM, notice_s)
             if now_s() >= self._kill_at_s:
                 return
 

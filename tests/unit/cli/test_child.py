@@ -234,6 +234,18 @@ def test_the_last_deadline_stands() -> None:
     assert child.run() in (137, 143) and child.cut_short
 
 
+@pytest.mark.ci
+def test_sigterm_is_left_out_when_sigkill_is_due() -> None:
+    answers = [0.3]
+    child = Child(["sleep", "20"], remaining_s=lambda: answers.pop() if answers else 0, notice_s=0)
+    assert child.run() == 137
+
+
+def test_a_command_without_time_left_is_not_started(tmp_path) -> None:
+    child = Child(["touch", str(tmp_path / "ran")], remaining_s=lambda: 0)
+    assert child.run() == 1 and child.cut_short and not (tmp_path / "ran").exists()
+
+
 @linux_only
 @pytest.mark.ci
 def test_a_signal_to_the_parent_counts_as_one_to_the_wrapper() -> None:

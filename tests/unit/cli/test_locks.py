@@ -153,3 +153,8 @@ def test_a_busy_machine_has_time_to_kill_the_work(stage, monkeypatch, ttl_s, mar
     terminate_at_s, kill_at_s = max(deadlines)
     assert kill_at_s <= expires_at_s - margin_s
     assert kill_at_s - terminate_at_s == pytest.approx(ttl_s / 5 - margin_s)
+
+
+@pytest.mark.parametrize(("ttl_s", "notice_s"), [(0.1, 0), (0.5, 0.05)])
+def test_a_short_ttl_keeps_a_minimum_margin(ttl_s, notice_s) -> None:
+    assert locks._shutdown_times(ttl_s, 5) == pytest.approx((notice_s, 0.05))
