@@ -74,6 +74,7 @@ power_on() {
     until ssh root@10.0.0.$1 true 2>/dev/null; do sleep 1; done
 }
 power_cut() {
+    systemctl --quiet is-active m$1 || return 0
     echo 1 >/sys/fs/cgroup/system.slice/m$1.service/cgroup.kill
     while systemctl --quiet is-active m$1 || [ -e /sys/fs/cgroup/system.slice/m$1.service ]; do sleep 0.2; done
     rm -rf /run/systemd/nspawn/propagate/m$1

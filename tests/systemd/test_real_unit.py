@@ -138,7 +138,7 @@ def test_the_life_of_a_cluster(guest):
 
 def test_a_reload_renews_the_certificate_and_ends_no_process(guest):
     guest.run(f"""
-        for n in 2 3; do [ ! -e /run/machines/$n ] || power_cut $n; done
+        for n in 2 3; do power_cut $n; done
         new_machine 1
         coordinator init --dir alone 10.0.0.1
         tar -cC alone/n1 . | {N1} coordinator systemd install -
@@ -183,7 +183,7 @@ def test_an_upgrade_and_the_way_back(guest):
     That release has no `init` and no TLS, so the cluster is a single node that serves only its own machine.
     """
     guest.run(f"""
-        for n in 2 3; do [ ! -e /run/machines/$n ] || power_cut $n; done
+        for n in 2 3; do power_cut $n; done
         new_machine 1
         {N1} 'set -e
             ln -sf {EARLIER[releases.EARLY_BUILD]}/bin/coordinator /usr/local/bin
