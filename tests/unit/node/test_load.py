@@ -225,10 +225,14 @@ async def test_the_shortest_ttl_decides_how_long_keep_alives_wait(
     assert now() - began == pytest.approx(wait_s, abs=0.01)
 
 
-async def test_a_repeated_keep_alive_renews_its_session_and_ends_a_grace(bus: Bus) -> None:
+@pytest.mark.parametrize("interval_s", [1, 3])
+async def test_a_repeated_keep_alive_renews_its_session_and_ends_a_grace(
+    bus: Bus, interval_s: int
+) -> None:
+    """Only a session whose keep-alives are punctual, as with the shorter interval, takes the leader's fast path."""
     number = await tied(bus, 7)
-    for _ in range(3):
-        await asyncio.sleep(3)
+    for _ in range(9 // interval_s):
+        await asyncio.sleep(interval_s)
         assert await tied(bus, 7, number=number) == number
     bus.nodes[1].connection_lost({7: number})
     await asyncio.sleep(0.1)
