@@ -31,6 +31,9 @@ async def follow(stage: Stage, term: int = 1) -> None:
     """Member 2 leads and has sent three entries, two of which are committed."""
     stage.append(2, term, (1, 0), 3, (term, b"a"), (term, b"b"), (term, b"c"))
     await stage.settle()
+    # After syncing a new term, a member refuses all pre-votes for as long as the sync took, or until a heartbeat.
+    stage.append(2, term, (4, term), 3)
+    await stage.settle()
     assert stage.engine.status.last_index == 4
     assert stage.application.contents == [b"a", b"b"]
     stage.clear()
