@@ -81,7 +81,7 @@ NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
     show_default=True,
     help="Seconds to wait between SIGTERM and SIGKILL. coordctl sends these signals to COMMAND if the lock is lost, "
     "and to any processes that COMMAND leaves behind. If the lock can't be renewed, coordctl stops COMMAND before "
-    "the lock expires, and sends both signals within the last fifth of --ttl.",
+    "the lock expires, within the last fifth of --ttl. With 0, COMMAND then gets only SIGKILL.",
 )
 @click.option(
     "--kill-daemons",
@@ -155,7 +155,10 @@ def lock(
             released = wanted.release()
         if not (held and released):
             reason = wanted.lost_reason or "it was not renewed within --ttl"
-            print_error(f"lock {name} was lost while the command ran: {reason}")
+            when = (
+                "while the command ran" if child.was_started else "before the command could start"
+            )
+            print_error(f"lock {name} was lost {when}: {reason}")
             code = EXIT_FAILED
         child.raise_if_signalled()
     if hold and code in NOT_RUN_CODES:

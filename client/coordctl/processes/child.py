@@ -123,6 +123,7 @@ class Child:
         self._terminated = self._terminated_other_groups = False
         self._terminate_at_s = self._kill_at_s = math.inf
         self._deadline_s = -math.inf
+        self.was_started = False
         self.cut_short = False
         """Whether the command had to end early, because `may_run` returned False or the deadline came near."""
 
@@ -132,6 +133,7 @@ class Child:
         if kill_at_s == -math.inf:
             self.cut_short = True
             return EXIT_FAILED
+        self.was_started = True
         alone = job_control.started_alone()
         own_group = bool(self._before_end) or alone or not group_signals.available()
         handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))

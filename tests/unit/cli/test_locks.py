@@ -158,3 +158,11 @@ def test_a_busy_machine_has_time_to_kill_the_work(stage, monkeypatch, ttl_s, mar
 @pytest.mark.parametrize(("ttl_s", "notice_s"), [(0.1, 0), (0.5, 0.05)])
 def test_a_short_ttl_keeps_a_minimum_margin(ttl_s, notice_s) -> None:
     assert locks._shutdown_times(ttl_s, 5) == pytest.approx((notice_s, 0.05))
+
+
+def test_an_error_says_that_the_command_was_not_started(stage, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(Session, "remaining_s", property(lambda _: 0))
+    arguments = "--endpoints", stage.addresses, "lock", "job", "--", "touch", str(tmp_path / "ran")
+    result = CliRunner().invoke(root, arguments)
+    assert result.exit_code == 1 and not (tmp_path / "ran").exists()
+    assert "lock job was lost before the command could start" in result.stderr
