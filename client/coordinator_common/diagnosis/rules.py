@@ -552,17 +552,17 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
 
 def _roots_beside_intermediates(case: _Case) -> _Found:
     files = (each for vitals in case.trusting.values() for each in vitals.certificates)
-    for setting, parents in sorted(
-        {(each.setting, each.parents) for each in files if each.parents}
+    for setting, parents, intermediates in sorted(
+        {(each.setting, each.parents, each.intermediates) for each in files if each.parents}
     ):
         who = "any user, including root" if setting == authorities.OF_CLIENTS else "any member"
         yield (
             "info",
             "",
-            f"`{setting}` has {_listed(parents)} besides an intermediate authority. So every other authority below "
-            f"that is trusted too, and can issue a certificate for {who}.",
-            "To let in only the certificates of the intermediate authority, keep only that in the file. Remove the "
-            "revocation lists of the others too, because a list needs its authority.",
+            f"`{setting}` has {_listed(parents)} besides the intermediate {_listed(intermediates)}. Each of these "
+            f"authorities, and every authority below them, can issue a certificate for {who}.",
+            "If an intermediate is a leftover, remove it. If it has issued all certificates that should be let in, "
+            "keep only that in the file. Remove revocation lists together with their authority, which they need.",
         )
 
 
