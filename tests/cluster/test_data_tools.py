@@ -43,13 +43,23 @@ def changed(old: View, new: View) -> set[str]:
     return {key for key in old.keys() | new.keys() if old.get(key) != new.get(key)}
 
 
+def allows_no_more(acl: tuple, other: tuple) -> bool:
+    """Returns whether `other` allows all that `acl` does. An empty tuple stands for the open ACL."""
+    return not other or (bool(acl) and all(each in other for each in acl))
+
+
+def exists(key: str, view: View) -> bool:
+    """Returns whether a key or its znode exists. A znode with children keeps its ACL when its key is deleted."""
+    return key in view or any(each.startswith(f"{key}/") for each in view)
+
+
 def is_copy(copy: Content | None, original: Content, *, replaced: bool = False) -> bool:
     """Returns whether `copy` matches `original`. A key that was replaced may keep a stricter ACL."""
     return (
         copy is not None
         and copy.value == original.value
         and (copy.flags == original.flags or None in (copy.flags, original.flags))
-        and (replaced or copy.acl == original.acl)
+        and (copy.acl == original.acl or (replaced and allows_no_more(copy.acl, original.acl)))
     )
 
 
@@ -147,8 +157,7 @@ class Operator:
         for key in changed(old, new):
             assert task.may_change(run, key, old, new), (key, old.get(key), new.get(key))
             if key in old and key in new and task.words[0] != "undo":
-                was, now = old[key].content.acl, new[key].content.acl
-                assert not was or (now and all(each in was for each in now)), f"ACL of {key}"
+                assert allows_no_more(new[key].content.acl, old[key].content.acl), f"ACL of {key}"
 
     def disturb(self, places: list[str]) -> None:
         chance, client = self.chance, self.interfaces.client
@@ -225,7 +234,9 @@ class Operator:
                 extra = below(run.after, to).keys() - source.keys() if "--delete" in words else ()
                 return all(to + name in run.others for name in extra) and all(
                     (key := to + name) in run.others
-                    or is_copy(below(run.after, to).get(name), each, replaced=key in run.before)
+                    or is_copy(
+                        below(run.after, to).get(name), each, replaced=exists(key, run.before)
+                    )
                     for name, each in source.items()
                 )
 
@@ -262,7 +273,7 @@ class Operator:
                 return (
                     key not in new
                     and copy in new
-                    and is_copy(new[copy].content, old[key].content, replaced=copy in old)
+                    and is_copy(new[copy].content, old[key].content, replaced=exists(copy, old))
                     and new[copy].session == old[key].session
                 )
             original = source + key.removeprefix(to)
