@@ -41,6 +41,9 @@ async def test_only_a_token_of_the_same_user_extends_a_stream(tmp_path, monkeypa
             root.subscribe("a") as renewing,
         ):
             streams = [root._connection.open_stream(calls.SUBSCRIBE) for _ in range(2)]
+            for stream in streams:
+                # Discard the replies. Unread ones pause a stream, and grpcio then does not report its end.
+                stream.intercept = lambda reply: False
             for _ in range(200):
                 await store_token()
                 streams[0].send(SubscribeRequest(token="wrong"))
@@ -52,8 +55,7 @@ async def test_only_a_token_of_the_same_user_extends_a_stream(tmp_path, monkeypa
                     break
             for stream in streams:
                 with pytest.raises(CallFailed) as ended:
-                    while True:
-                        await stream.next(0)
+                    await stream.next(0)
                 assert ended.value.failure.reason == "INVALID_TOKEN"
             assert await root.publish("a", "x") == 2
             for subscription in (adopting, renewing):
