@@ -10,6 +10,7 @@ import contextlib
 import faulthandler
 import signal
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import TypeVar
 
 SERVICES = ("serve", "agent", "bridge-consul", "bridge-eureka")
 """The commands for which SIGHUP means a reload. For the others, it means that their terminal has closed."""
@@ -18,6 +19,8 @@ _UNUSED = (signal.SIGUSR1, signal.SIGUSR2)
 _STANDARD_ERROR = 2
 
 _reload_requested = False
+
+T = TypeVar("T")
 
 
 def prepare(arguments: Sequence[str]) -> None:
@@ -42,6 +45,20 @@ def _survive(number: int, handler: Callable[..., None]) -> None:
 def _request_reload(*_: object) -> None:
     global _reload_requested
     _reload_requested = True
+
+
+def run_service(main: Awaitable[T]) -> T:
+    """Like `asyncio.run`, for a service that calls `loop.add_signal_handler`."""
+    import asyncio
+
+    async def run() -> T:
+        try:
+            return await main
+        finally:
+            # asyncio closes its wakeup socket before it unregisters it. A signal in between would print a traceback.
+            signal.set_wakeup_fd(-1)
+
+    return asyncio.run(run())
 
 
 async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import resource
 import socket
@@ -27,6 +26,7 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.dns.settings import check_domain
 from coordinator.net.naming import is_loopback
 from coordinator.server import logs
+from coordinator.signals import run_service
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.schemes import without_schemes
 from coordinator_common.service_rules import id_fault
@@ -133,7 +133,7 @@ class Plan:
                 self.host(), self.places, monitors, paths if options.auto_reload_config else ()
             )
 
-        asyncio.run(main())
+        run_service(main())
 
 
 def _tls_of(

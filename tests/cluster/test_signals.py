@@ -232,6 +232,29 @@ def test_other_services_survive_signals_from_start_to_exit(nodes, tmp_path, name
         assert program.stop() == 0, program.said()
 
 
+SIGNAL_WHILE_CLOSING = """
+import runpy, signal, socket
+
+def close(self, original=socket.socket.close):
+    original(self)
+    signal.raise_signal(signal.SIGUSR1)
+
+socket.socket.close = close
+runpy.run_module("coordinator", run_name="__main__")
+"""
+"""Runs `coordinator` with a signal after each socket that it closes, including the one that wakes its event loop."""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["serve", "agent", "bridge-consul", "bridge-eureka"])
+def test_a_signal_while_the_event_loop_closes_causes_no_traceback(nodes, tmp_path, name):
+    (tmp_path / "signalled_coordinator.py").write_text(SIGNAL_WHILE_CLOSING)
+    command = ROWS[name].command.format(*find_free_ports(2), a=nodes[0], b=nodes[1])
+    with running(tmp_path, f"signalled_{command}") as program:
+        program.wait_for(ROWS[name].ready)
+        assert program.stop() == 0, program.said()
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["serve", "agent", "bridge-consul"])
 def test_a_service_outlives_the_reader_of_its_log(nodes, tmp_path, name):

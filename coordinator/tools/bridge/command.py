@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote, urlsplit
 import click
 
 from coordinator.net.naming import split_address
-from coordinator.signals import reload_on_sighup
+from coordinator.signals import reload_on_sighup, run_service
 from coordinator.tools.bridge.cleaner import Cleaner, clean
 from coordinator.tools.bridge.consul import Consul
 from coordinator.tools.bridge.copying import bridge
@@ -250,7 +250,7 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
     if cleaner is not None:
         say(f"process {cleaner.pid} removes the copies from {theirs.name} if this one crashes")
     try:
-        problems = asyncio.run(until_stopped())
+        problems = run_service(until_stopped())
     except (Unavailable, Mixed) as error:
         problems = [str(error)]
     if cleaner is not None:
