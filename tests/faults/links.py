@@ -55,10 +55,13 @@ class Link:
 
     async def stop(self) -> None:
         assert self._server is not None
-        self._server.close()
-        # A connection that was just accepted needs some turns of the event loop until it has a task.
+        # A connection that was just accepted needs some turns of the event loop until it has a task. asyncio leaks it
+        # if the server is closed meanwhile, so at first only stop accepting.
+        for listener in self._server.sockets:
+            asyncio.get_running_loop().remove_reader(listener.fileno())
         for _ in range(ACCEPT_TURNS):
             await asyncio.sleep(0)
+        self._server.close()
         await self.drop()
         await self._server.wait_closed()
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
 
 from coordinator.tools.localcluster.layout import HOST
-from tests.faults.links import Links
+from tests.faults.links import Direction, Link, Links
 
 SHORT_S = 0.15
 LONG_S = 5.0
@@ -118,3 +119,18 @@ async def test_delay_and_rate() -> None:
         writer.write(b"34\n")
         assert await answer(reader, LONG_S) == b"34\n"
         assert loop.time() - began_s >= 0.3
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_a_link_closes_a_connection_that_arrives_while_it_stops(turns: int) -> None:
+    with socket.create_server((HOST, 0)) as target:
+        link = Link(f"{HOST}:{target.getsockname()[1]}", Direction(), Direction())
+        await link.start()
+        with socket.create_connection((HOST, int(link.address.rpartition(":")[2]))) as client:
+            client.setblocking(False)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await link.stop()
+            with contextlib.suppress(ConnectionResetError):
+                async with asyncio.timeout(10):
+                    assert await asyncio.get_running_loop().sock_recv(client, 1) == b""
