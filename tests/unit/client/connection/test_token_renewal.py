@@ -15,10 +15,10 @@ from tests.support.waiting import idle
 from tests.unit.client.connection.test_login import WAIT_S, prepare
 from tests.unit.client.stage import Stage
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.real_clock]
 
 TTL_MS = 8000
-"""Tokens expire by the real clock, so half of this time must cover the stalls of a busy machine."""
+"""Tokens expire by the real clock, so the client must use it too. Half of this time must cover a machine's stalls."""
 
 
 async def test_only_a_token_of_the_same_user_extends_a_stream(tmp_path, monkeypatch) -> None:
