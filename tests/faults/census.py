@@ -76,9 +76,12 @@ PLAIN = {
 
 
 def clear_bounded_caches() -> None:
-    """Empties the caches of functions that have a limit, as some were made before it could be lowered."""
+    """Empties the bounded caches of functions that were defined before their limit could be lowered.
+
+    Small caches stay. A client keeps the sessions of its topics in one, and would open new sessions after each census.
+    """
     for each in gc.get_objects():
-        if type(each) is functools._lru_cache_wrapper and each.cache_info().maxsize:
+        if type(each) is functools._lru_cache_wrapper and (each.cache_info().maxsize or 0) > SMALL:
             each.cache_clear()
 
 
