@@ -178,6 +178,8 @@ async def test_a_silent_session_ends_on_all_nodes_with_the_cause(cluster: Cluste
             "-c",
             "import sys, time, coordinator_client as c\n"
             "client = c.connect(sys.argv[1])\n"
+            # The first call loads the transport and connects. That time would count against the short TTL.
+            "client.get('/e/1')\n"
             "session = client.session(ttl=1.0).open()\n"
             "session.put('/e/1', ''), session.put('/e/2', '')\n"
             "print('ready', flush=True)\n"

@@ -48,7 +48,7 @@ async def test_the_cluster_refuses_a_ttl_outside_its_limits(client: aio.Client) 
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("timeout_s", [0, 0.02])
+@pytest.mark.parametrize("timeout_s", [0, 0.3])
 async def test_a_block_can_have_a_timeout(client: aio.Client, timeout_s: float) -> None:
     both = client.rwlock("a", timeout_s=timeout_s)
     lock = client.lock("a", timeout_s=timeout_s)
@@ -58,7 +58,7 @@ async def test_a_block_can_have_a_timeout(client: aio.Client, timeout_s: float) 
             with pytest.raises(aio.DeadlineExceeded, match=f"within {timeout_s} s"):
                 async with each:
                     pytest.fail("it has two holders")
-        with pytest.raises(aio.DeadlineExceeded, match=r"within 0\.03 s"):
-            await lock.acquire(0.03)
+        with pytest.raises(aio.DeadlineExceeded, match=r"within 0\.4 s"):
+            await lock.acquire(0.4)
     with pytest.raises(aio.InvalidArgument, match="timeout_s"):
         client.lock("a", timeout_s=-1)
