@@ -10,7 +10,7 @@ from coordctl import arguments, output
 from coordctl.accounts import report
 from coordctl.options import options, shared_options
 from coordctl.passwords import read_password
-from coordinator_client import ApiToken, NotFound
+from coordinator_client import ApiToken
 
 
 @click.group(short_help="Creates and revokes API tokens.")
@@ -57,15 +57,7 @@ def list_tokens() -> None:
 def revoke_token(id: str) -> None:
     """Revokes a token by the id that `token list` shows. Pending requests that use the token are ended."""
     with options().connect() as client:
-        try:
-            client.revoke_api_token(id)
-        except NotFound as error:
-            # An id and a secret look alike, so the message must not repeat the argument.
-            raise NotFound(
-                "no token has this id, so nothing was revoked. A token's id is not its secret: "
-                "`coordctl token list` shows the ids",
-                error.reason,
-            ) from None
+        client.revoke_api_token(id)
     report(f"revoked token {id}", id=id)
 
 

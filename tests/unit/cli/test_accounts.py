@@ -20,7 +20,6 @@ from coordinator_client import (
     InvalidArgument,
     KeyValue,
     KeyVersion,
-    NotFound,
     Permission,
     Role,
     Token,
@@ -69,13 +68,6 @@ def test_passwords_come_from_a_file_or_standard_input(
     ]
     for wrong in (b"", b"\n", b"\xff\n"):
         coordctl.run(*command, "ann", stdin=wrong, code=2)
-
-
-def test_a_secret_in_place_of_an_id_is_not_said_to_be_gone(coordctl: Coordctl) -> None:
-    coordctl.client.answers["revoke_api_token"] = NotFound("the token does not exist")
-    done = coordctl.run("token", "revoke", "0f1e2d", code=3)
-    assert "nothing was revoked" in done.stderr and "`coordctl token list`" in done.stderr
-    assert "0f1e2d" not in done.output
 
 
 def test_a_user_without_a_password_is_not_said_to_get_one(coordctl: Coordctl) -> None:

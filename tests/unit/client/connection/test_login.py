@@ -438,3 +438,15 @@ def test_the_password_in_the_environment_is_that_of_its_user() -> None:
 def test_incomplete_credentials(given: dict[str, str]) -> None:
     with pytest.raises(InvalidArgument):
         coordinator_client.connect(NOWHERE, **given)
+
+
+async def test_revoking_a_secret_instead_of_an_id_says_that_nothing_changed(guarded: Stage) -> None:
+    async with aio.connect(guarded.addresses, user="root", password="top") as root:
+        await prepare(root)
+        token = await root.create_api_token("ann")
+        with pytest.raises(
+            aio.NotFound, match=r"nothing was changed.*`coordctl token list`"
+        ) as raised:
+            await root.revoke_api_token(token.secret)
+        assert token.secret not in str(raised.value)
+        assert [each.id for each in await root.api_tokens()] == [token.id]
