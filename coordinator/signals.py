@@ -48,14 +48,15 @@ def _request_reload(*_: object) -> None:
 
 
 def run_service(main: Awaitable[T]) -> T:
-    """Like `asyncio.run`, for a service that calls `loop.add_signal_handler`."""
+    """Runs `main` with `asyncio.run`, and prevents a traceback if a signal arrives while the event loop closes."""
     import asyncio
 
     async def run() -> T:
         try:
             return await main
         finally:
-            # asyncio closes its wakeup socket before it unregisters it. A signal in between would print a traceback.
+            # After `loop.add_signal_handler`, Python writes each signal to a socket that wakes the event loop. Stop
+            # these writes now, because asyncio closes that socket first, and a failed write prints a traceback.
             signal.set_wakeup_fd(-1)
 
     return asyncio.run(run())

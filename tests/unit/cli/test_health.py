@@ -498,7 +498,7 @@ def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
     change(issuing, root)
     assert "any user, including root" in examined.finds(0, "info authorities")
     assert "revocation lists" in str(examined.json("doctor"))
-    # The advice must also fit a leftover of another root. Keeping only that would lock out every client.
+    # This intermediate belongs to an unrelated root. Advice to trust only the intermediate would lock out all clients.
     change(root, Issued("Leftover CA", Issued("Other root")))
     text = examined.finds(0, "info authorities")
     assert "Leftover CA" in text and "If an intermediate is a leftover, remove it" in text

@@ -98,7 +98,10 @@ def test_an_outage_ends_the_holder_but_not_the_waiter(stage: StageThread, client
             for node in range(3):
                 stage.stop_front(node)
             output, error = holder.communicate(timeout=30)
-            assert (holder.returncode, output) == (1, "asked\n") and "lock job was lost" in error
+            assert (holder.returncode, output) == (
+                1,
+                "asked\n",
+            ) and "lock job was lost while the command ran" in error
             assert "waiting for lock job again" in waiter.stderr.readline()
             for node in range(3):
                 stage.start_front(node)
