@@ -50,11 +50,4 @@ def error_of(failure: Failure) -> RequestError:
         )
     status, name = _STATUS[failure.code]
     details = {name: str(failure.value)} if name else {}
-    message = failure.message
-    if failure.code is Code.TOKEN_NOT_FOUND:
-        # A caller who passes a leaked secret instead of the id must not conclude that the token is already revoked.
-        message += (
-            " under this id, so nothing was changed. A token's id is not its secret: "
-            "`coordctl token list` shows the ids"
-        )
-    return RequestError(status, failure.code.name, message, details)
+    return RequestError(status, failure.code.name, failure.message, details)
