@@ -116,6 +116,8 @@ async def test_without_a_majority_writes_are_not_applied_or_unknown(
     cluster: Cluster, client: aio.Client
 ) -> None:
     await client.put("/k", "before")
+    # The leader answers before it tells the followers of the commit, so the surviving node may not have applied it yet.
+    await asyncio.to_thread(cluster.wait_digests_equal)
     for node in (1, 2):
         await asyncio.to_thread(cluster.kill, node)
     async with asyncio.timeout(WAIT_S):
