@@ -89,7 +89,7 @@ def test_new_version_goes_to_some_programs_first(page, client):
     confirm(page, "Give it to all")
     page.get_by_role("dialog").get_by_text("has changed since the rollout began").wait_for()
     confirm(page, "Overwrite it")
-    page.get_by_text("10 % of the instances").wait_for(state="detached")
+    page.get_by_text("10 % of the instances").first.wait_for(state="detached")
     assert client.get("/config/mail/default.yaml").text == "port: 26\n"
 
 

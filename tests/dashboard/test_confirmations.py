@@ -291,6 +291,8 @@ def choose_file(page, key):
 
 
 def confirm(page):
+    # A preview can take a POST, too. Its response has arrived once the dialog is open.
+    page.get_by_role("dialog").wait_for()
     with page.expect_response(lambda response: response.request.method != "GET"):
         page.locator("dialog footer button").last.click()
 
