@@ -37,7 +37,8 @@ RELEASES = [
     pytest.param(releases.V0_2_0, "0.2.0", 3, id="0.2.0"),
     pytest.param(releases.V0_3_0, "0.3.0", 4, id="0.3.0"),
     pytest.param(releases.V0_4_0, "0.4.0", 5, id="0.4.0"),
-    pytest.param(releases.V0_5_0, "0.5.0", 5, id="last"),
+    pytest.param(releases.V0_5_0, "0.5.0", 5, id="0.5.0"),
+    pytest.param(releases.V0_6_0, "0.6.0", 5, id="last"),
 ]
 """The releases, each with the version that it reports and its data format."""
 EXPIRY_S = 12.0
@@ -120,8 +121,11 @@ async def enable_auth(root: aio.Client) -> None:
     await root.enable_auth()
 
 
-async def test_the_way_there_and_back_with_tls_and_authentication(tmp_path: Path) -> None:
-    release, version, held = RELEASES[-1].values
+# Right after a release, the last one has the current code, so only its predecessor shows a real upgrade.
+@pytest.mark.parametrize(("release", "version", "held"), RELEASES[-2:])
+async def test_the_way_there_and_back_with_tls_and_authentication(
+    tmp_path: Path, release: str, version: str, held: int
+) -> None:
     old, new = releases.unpack(release, tmp_path / "old"), releases.TOP
     if old is None:
         pytest.skip(f"the history does not contain {release}")
