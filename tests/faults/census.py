@@ -46,8 +46,7 @@ BOUNDS = (
     "node.health.load.PERIODS_MAX",
     "node.reads.snapshot_downloads.INDICES_MAX",
     "node.sessions.deadlines.PART_SESSIONS",
-    "node.sessions.disruptions.RETURNS_FREE",
-    "node.sessions.disruptions.WAIT_S_MAX",
+    "node.sessions.disruptions.FEW_STREAMS",
     "node.sessions.explanations.KEPT_MAX",
     "state.ended_ttls.REMEMBERED_MAX",
 )

@@ -151,8 +151,8 @@ MUTATIONS = [
     Mutation(
         "waiting-input-extends-ttls",
         "coordinator/node/health/load.py",
-        " or self._scheduler.delays_requests",
-        "",
+        "elif self._scheduler.delays_requests:",
+        "elif False:",
         "tests/unit/node/test_load.py",
     ),
     Mutation(

@@ -9,6 +9,7 @@ FRONT, BUDGET = (
     "tests/unit/net/grpc/front/test_budget.py",
 )
 RETURNING = "tests/simulation/test_returning_fleet.py"
+HEALTHY = "tests/unit/node/test_disruptions.py"
 PAUSED = "tests/simulation/test_paused_clients.py"
 
 MUTATIONS = [
@@ -64,30 +65,37 @@ MUTATIONS = [
     ),
     Mutation(
         "fleet-the-wait-for-returns-is-bounded",
-        "coordinator/node/sessions/disruptions.py",
-        "each.began_at + WAIT_S_MAX,\n",
-        "math.inf,\n",
+        "coordinator/node/sessions/deadlines.py",
+        "self.end_of(session_id) + WAIT_S_MAX",
+        "math.inf",
         f"{RETURNING}::test_the_wait_is_bounded",
     ),
     Mutation(
         "fleet-a-session-returns-once",
         "coordinator/node/sessions/disruptions.py",
-        " if end <= each.ended_at + ttl_s",
-        "",
+        "return end <= moment + ttl_s",
+        "return True",
         f"{RETURNING}::test_programs_that_fail_after_their_return_go_on_time",
     ),
     Mutation(
         "fleet-a-slow-client-is-not-late",
         "coordinator/node/sessions/disruptions.py",
-        " and session_id not in self._unpunctual",
+        "if first or regular else 1",
         "",
-        f"{RETURNING}::test_clients_that_always_renew_late_keep_no_other_session",
+        f"{HEALTHY}::test_a_deployment_delays_no_other_expiry",
+    ),
+    Mutation(
+        "fleet-only-missed-deadlines-prolong-the-wait",
+        "coordinator/node/sessions/disruptions.py",
+        "if missing:",
+        "if True:",
+        f"{HEALTHY}::test_clients_that_are_late_but_keep_their_deadlines_cost_at_most_one_gap",
     ),
     Mutation(
         "fleet-a-single-crash-is-not-awaited",
         "coordinator/node/sessions/disruptions.py",
-        "broke_at is None or broke_at <= self._many_broke_at",
-        "True",
+        "return self.broke_with_many(session_id)",
+        "return True",
         f"{RETURNING}::test_a_crash_is_seen_on_time_while_other_clients_return",
     ),
     Mutation(

@@ -256,9 +256,9 @@ SESSIONS = [
     ),
     of_node(
         "the-return-of-many-does-not-use-up-a-grace",
-        "sessions/deadlines",
-        "began_at = max(began_at, self._streams.scattered_until - grace_s)",
-        "began_at = max(began_at, self._streams.scattered_until - grace_s - extension.since(began_at))",
+        "sessions/disruptions",
+        " + extension.since(self._many_broke_at)",
+        "",
         "load",
     ),
     of_node(

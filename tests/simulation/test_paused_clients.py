@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 from collections.abc import Callable
 from types import SimpleNamespace
 
@@ -327,12 +326,12 @@ def test_a_late_keep_alive_does_not_hide_that_its_client_waits_at_another_node(r
         left, reached = (node.load for node in world.bus.nodes[1:])
         await asyncio.sleep(3)
         world.delays_s[:] = 16, 2.5, 16
-        left.backlog, reached.connections = lambda: 1_000, itertools.count(0, 200).__next__
+        left.backlog, reached._scheduler = lambda: 1_000, SimpleNamespace(delays_requests=True)
         await asyncio.sleep(2.8)
         left.backlog, world.delays_s[1] = lambda: 0, 16
         await asyncio.sleep(18)
         assert world.removal is None
-        reached.connections = lambda: 0
+        reached._scheduler.delays_requests = False
         world.crash()
         await asyncio.sleep(2 * TTL_S)
         assert world.removal is not None

@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.node.messages import NOT_ATTACHED
-from coordinator.node.sessions import disruptions
+from coordinator.node.sessions import deadlines, disruptions
 from coordinator.node.sessions.disruptions import GAP_S_MAX
 from coordinator.state.commands import SessionOpen
 from tests.simulation.chance import chance_of
@@ -39,6 +39,10 @@ class Fleet:
         await self.connect(*LIVE, DEAD)
         self.renewing = asyncio.create_task(self.keep_renewing())
         await asyncio.sleep(self.chance.uniform(0.1, 1.5))
+
+    async def become_regular(self):
+        """Waits until the leader knows that the programs renew punctually."""
+        await asyncio.sleep(TTL_S)
 
     def connect(self, *ids):
         self.connected |= dict.fromkeys(ids, 0)
@@ -99,6 +103,7 @@ async def leader_dies(fleet):
 
 
 async def their_node_dies(fleet):
+    await fleet.become_regular()
     fleet.connected.clear()
     fleet.world.hosts.kill(fleet.host, power=False)
     fleet.host = fleet.leader
@@ -110,6 +115,7 @@ async def proxy_restarts(fleet):
 
 
 async def proxy_vanishes(fleet):
+    await fleet.become_regular()
     fleet.connected.clear()
 
 
@@ -212,6 +218,7 @@ def test_a_crash_is_seen_on_time_while_other_clients_return():
     async def work(world):
         fleet = Fleet(world, 1)
         await fleet.start()
+        await fleet.become_regular()
         fleet.connected = {DEAD: fleet.connected[DEAD]}
         await asyncio.sleep(0.6 * TTL_S)
         fleet.break_stream(DEAD)
@@ -222,7 +229,7 @@ def test_a_crash_is_seen_on_time_while_other_clients_return():
 
 
 def test_the_wait_is_bounded(monkeypatch):
-    monkeypatch.setattr(disruptions, "WAIT_S_MAX", 10.0)
+    monkeypatch.setattr(deadlines, "WAIT_S_MAX", 10.0 - GRACE_S)
 
     async def work(world):
         fleet = Fleet(world, 1)

@@ -758,9 +758,9 @@ def _stored_addresses(case: _Case) -> _Found:
 
 _POSTPONEMENTS = {
     "overload": (
-        "{member} is overloaded, or many clients arrive there",
+        "{member} is overloaded",
         "Meanwhile, crashed programs stay listed and keep their locks. Give {member} more CPU time, or find the "
-        "clients that connect to it in bursts.",
+        "clients that cause its load.",
     ),
     "reconnects": (
         "many clients lost their connections at once",

@@ -1,8 +1,8 @@
 """Records when this member could not keep up with its clients, and advises clients how to spread their reconnects.
 
 The member *lags* while its event loop is late, or while connections or keep-alives pile up. It is *overloaded* while it
-lags, while its scheduler delays requests, and during a reconnect storm (when many clients connect at once). The leader
-extends the TTLs of sessions by these periods; see "Overload and expiry" in `../DESIGN.md`.
+lags, and while its scheduler delays requests. The leader extends the TTLs of sessions by these periods; see "Overload
+and expiry" in `../DESIGN.md`. Only measured delays count: a member that serves many clients promptly is merely busy.
 
 The member was *paused* if its event loop was late by at least `PAUSE_S`. (In this module's names, "stall" means a
 pause, and not the shorter delay that `work/stalls.py` logs.) A pause of at least `OUTAGE_S` is an *outage*.
@@ -28,12 +28,6 @@ PERIODS_MAX = 512
 
 STORM_CLIENTS_MIN = 100
 """The number of clients that makes a reconnect storm. Fewer clients may all reconnect at once, without jitter."""
-ARRIVAL_S = 1.0
-ARRIVING_S = 5.0
-"""How long the member counts as overloaded after `STORM_CLIENTS_MIN` clients have arrived within `ARRIVAL_S`.
-
-The reason is that more clients are probably about to connect.
-"""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
@@ -57,9 +51,7 @@ class Load:
         self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._left_at = self._outage_ended_at = -math.inf
         self._ticked_at = math.inf
-        self._stall_ended_at = self._arriving_until = self._counted_at = -math.inf
-        self._counted = 0
-        """The number of clients at `_counted_at`."""
+        self._stall_ended_at = -math.inf
 
     @property
     def spread_ms(self) -> int:
@@ -68,17 +60,10 @@ class Load:
         return 0 if count < STORM_CLIENTS_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
     def _tick(self, now: float, delay_s: float, next_at: float) -> None:
-        clients = self.connections()
-        if self._counted - clients >= STORM_CLIENTS_MIN:
-            self._left_at = now
-        if now - self._counted_at >= ARRIVAL_S:
-            self._counted_at, self._counted = now, clients
-        elif clients - self._counted >= STORM_CLIENTS_MIN:
-            self._arriving_until = now + ARRIVING_S
         if self._ticked_at < now:
             if self.backlog() >= BACKLOG_MIN:
                 self._add_lag(self._ticked_at, now)
-            elif now < self._arriving_until or self._scheduler.delays_requests:
+            elif self._scheduler.delays_requests:
                 _add(self._overloads, self._ticked_at, now)
         self._ticked_at = now
 
@@ -125,7 +110,7 @@ class Load:
     def overloads(self, now: float) -> list[Period]:
         """Returns the recent periods of overload, the oldest first.
 
-        They include the lags, reconnect storms, and the times in which requests had to wait.
+        They include the lags, and the times in which requests had to wait.
         """
         self._lateness.measure(now)
         return [period for period in self._overloads if period[1] > now - WINDOW_S]
@@ -133,8 +118,7 @@ class Load:
     def left_at(self, now: float) -> float:
         """Returns the last time at which clients may have left this member for other members.
 
-        Clients may leave after a pause, and while this member refuses them. They are also assumed to leave when many of
-        them disconnect at once.
+        Clients may leave after a pause, and while this member refuses them.
         """
         self._lateness.measure(now)
         return self._left_at

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, Disruptions
+from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, WAIT_S_MAX, Disruptions
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.policy import Silence
 from coordinator.node.sessions.silences import SilenceNotes
@@ -109,21 +109,21 @@ class Deadlines:
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
         # If several sessions are silent, the previous leader may have been waiting for their return.
-        if outage or len(silent_s) > FEW_SESSIONS:
-            self.disruptions.add(now)
+        self.disruptions.restarted(now, disrupted=outage or len(silent_s) > FEW_SESSIONS)
         self.run(self._adopt_all())
 
     def opened(self, session: Session, member: int, now: float) -> None:
         """Starts the deadline of a session that was opened through a member."""
         self._start(session, now)
         self._routes[session.id] = Route(member, sure=False)
+        self.disruptions.opened(session.id, self.ends[session.id])
 
     def renewed(self, session: Session, number: int, member: int, now: float) -> int:
         """Restarts a session's TTL for a keep-alive that `member` received. Returns the number of its stream, or 0.
 
         `number` is the stream number that came with the keep-alive; see `messages.KeepAlive.attachments`.
         """
-        punctual = self.disruptions.renewed(
+        self.disruptions.renewed(
             session.id,
             self.ends[session.id],
             session.ttl_ms / 1000,
@@ -136,10 +136,7 @@ class Deadlines:
         if route.member != member or not route.sure:
             roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
             self._routes[session.id] = Route(member, True, now + roams_s if roams_s else -math.inf)
-        number = self._streams.renewed(session, number, member, self.term)
-        if not punctual:
-            self._streams.unsettle(session.id)
-        return number
+        return self._streams.renewed(session, number, member, self.term)
 
     def _has_reconnected(self, session_id: int, number: int, now: float) -> bool:
         """Returns whether a keep-alive comes on a stream that replaces one that broke, or that an outage has ended."""
@@ -200,7 +197,6 @@ class Deadlines:
                     lost_id = session_id
                 self.push(session_id)
         if lost_id is not None:
-            self._streams.expect_return(now)
             self.disruptions.broke(lost_id, now)
 
     def ended(self, session_id: int) -> None:
@@ -275,7 +271,7 @@ class Deadlines:
         self.notes.restart()
         self.restarted_at = now
         self._extended.clear()
-        self.disruptions.add(now)
+        self.disruptions.restarted(now, disrupted=True)
 
     def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
@@ -300,23 +296,20 @@ class Deadlines:
             return end
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if extension is not None:
-            # After many streams broke at once, their clients need a while to reconnect. So the grace is shifted, in
-            # order not to end before they are expected back. The extension for overload is added on top, as a client
-            # may still have to wait for its renewal after it has reconnected.
-            began_at = max(began_at, self._streams.scattered_until - grace_s)
             grace_s += extension.since(began_at)
         return min(end, began_at + grace_s)
 
     def awaited_until(self, session_id: int, extensions: Extensions) -> float:
         """Returns until when a session is kept beyond `end_of`, as others are returning; else minus infinity."""
-        session = self.renewable(session_id) if self.disruptions.may_await(session_id) else None
-        if session is None:
+        session, disruptions = self.renewable(session_id), self.disruptions
+        if session is None or not disruptions.covers(
+            session_id, self.ends[session_id], session.ttl_ms / 1000
+        ):
             return -math.inf
         end = self.end_of(session_id, extensions)
         extension = extensions.of(*self.way_of(session, extensions))
-        until = self.disruptions.awaited_until(
-            self.ends[session_id], session.ttl_ms / 1000, end, extension
-        )
+        until = disruptions.awaited_until(session_id, end, extension)
+        until = min(until, self.end_of(session_id) + WAIT_S_MAX)
         return until if until > end else -math.inf
 
     def heard_at(self, session: Session) -> float:
@@ -358,7 +351,7 @@ class Deadlines:
         heard_at = self.deadline_of(session) - ttl_s
         if self.notes is not None and self.notes.unheard(session.id):
             heard_at -= ttl_s  # An earlier leader may have renewed it up to a TTL earlier.
-        scattered = self._streams.scattered_since(self._broke_at(session.id))
+        scattered = self.disruptions.broke_with_many(session.id)
         return route, scattered or extensions.moving(route, heard_at)
 
     def take_due(self, taken: list[int], ending: Collection[int]) -> Generator[int, None, float]:

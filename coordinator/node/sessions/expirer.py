@@ -80,7 +80,7 @@ class SessionExpirer:
         self._endings = endings = Endings(
             state, timing, expire, policy, self._explain, deadlines, jobs, measures
         )
-        self._survey = Survey(state, overload_poll, deadlines, streams, endings)
+        self._survey = Survey(state, overload_poll, deadlines, endings)
         self.postponements = self._survey.postponements
         self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
         self.reports = Reports(deadlines, endings)

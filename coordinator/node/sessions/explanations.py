@@ -40,7 +40,7 @@ _LIMITS = {
     "moving": "The client may have been changing nodes, so all overload that the nodes reported was counted.",
     "unsure": f"The lag of other nodes, which the client may have tried, counts for at most {UNSURE_S_MAX:g} s.",
     "window": f"Only the overload of the last {WINDOW_S:g} s counts.",
-    "returns": f"The leader waited while other clients were returning, which it does for at most {WAIT_S_MAX:g} s.",
+    "returns": f"The leader waited for disconnected clients to return, which it does for at most {WAIT_S_MAX:g} s.",
 }
 
 log = structlog.get_logger()
@@ -78,7 +78,7 @@ def explain(
         grace_ms=session.disconnect_grace_ms or 0,
         outage=deadlines.restarted_at > heard_at
         or (last == "earlier_term" and deadlines.started_for == "outage"),
-        storm=broke_at is not None and streams.scattered_since(broke_at),
+        storm=deadlines.disruptions.broke_with_many(session.id),
         extension_ms=round(1000 * extension_s),
         overloaded=extensions.cause(route, moving, began_at) if extension_s else 0,
         limit=limit,

@@ -1,8 +1,8 @@
 """Computes by how much the overload of members extends a session's TTL and disconnect grace.
 
 The disconnect grace is how long a session survives after its keep-alive stream has broken. A member *lags* while its
-event loop is late or its queues pile up. It is *overloaded* while it lags, delays requests, or is flooded with new
-connections (`health/load.py`).
+event loop is late or its queues pile up. It is *overloaded* while it lags or delays requests
+(`health/load.py`).
 
 A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So the overload of
 these members extends the TTL, and the overload of other members does not. But if a client's own member has failed, or

@@ -6,23 +6,11 @@ unless it is renewed before.
 
 from __future__ import annotations
 
-import math
-
 import msgspec
 
 from coordinator.node.messages import Renewal
 from coordinator.state.model import Session
 from coordinator.work.jobs import Jobs
-
-RETURN_S = 0.005
-"""The time that the leader allows for each client with a broken stream to reconnect.
-
-These times add up, and no disconnect grace ends before their sum has passed. This matters when many streams break at
-once, for example because a proxy fails.
-"""
-RETURNS_FREE = 20
-"""The number of streams that may break at once without delaying the end of any grace."""
-RETURNS_S_MAX = 10.0
 
 
 class Steady(msgspec.Struct, frozen=True, gc=False):
@@ -48,15 +36,6 @@ class Streams:
         self.steady: dict[int, Steady] = {}
         # For each session whose disconnect grace is running, the time at which its stream broke.
         self._lost: dict[int, float] = {}
-        # Until when the clients of broken streams are expected to be reconnecting.
-        self._returning_until = -math.inf
-        # When many streams last broke at once, and until when their clients were expected to be reconnecting.
-        self._scattered_at = self.scattered_until = -math.inf
-
-    @property
-    def returned_at(self) -> float:
-        """The time by which the clients of broken streams should have reconnected. No grace ends before it."""
-        return self._returning_until - RETURNS_FREE * RETURN_S
 
     def number_of(self, session_id: int) -> int:
         """Returns the number of the newest stream of a session, or 0 if none is known."""
@@ -69,10 +48,6 @@ class Streams:
     def is_lost(self, session_id: int) -> bool:
         """Returns whether the grace of a session is running."""
         return session_id in self._lost
-
-    def scattered_since(self, moment: float) -> bool:
-        """Returns whether many streams broke at once, at `moment` or later."""
-        return moment <= self._scattered_at
 
     def renewed(self, session: Session, number: int, member: int, term: int) -> int:
         """Records a keep-alive, and returns the number of its stream, or 0 if it has no stream.
@@ -109,13 +84,6 @@ class Streams:
     def stop_grace(self, session_id: int) -> bool:
         """Stops the grace of a session; returns whether it was running."""
         return self._lost.pop(session_id, None) is not None
-
-    def expect_return(self, now: float) -> None:
-        """Counts one more client that has to reconnect, however many sessions it has."""
-        returning_until = max(self._returning_until, now) + RETURN_S
-        self._returning_until = min(returning_until, now + RETURNS_S_MAX)
-        if self.returned_at > now:
-            self._scattered_at, self.scattered_until = now, self.returned_at
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""

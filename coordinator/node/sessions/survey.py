@@ -12,7 +12,6 @@ from coordinator.metrics.measures import PostponedSessions
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.overload_poll import OverloadPoll
-from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
 
 SURVEY_S = 1.0
@@ -29,13 +28,11 @@ class Survey:
         state: StateMachine,
         overload_poll: OverloadPoll,
         deadlines: Deadlines,
-        streams: Streams,
         endings: Endings,
     ) -> None:
         self._state = state
         self._overload_poll = overload_poll
         self._deadlines = deadlines
-        self._streams = streams
         self._endings = endings
         self._loop = asyncio.get_running_loop()
         # The sessions whose deadline has passed, and which only remain until the members have told the leader when they
@@ -79,9 +76,7 @@ class Survey:
                 continue
             if session_id not in extended:
                 yield "silent_member", self._overload_poll.slowest(), delay_s, count
-            elif self._deadlines.awaited_until(session_id, extensions) > now or (
-                self._streams.is_lost(session_id) and self._streams.returned_at > now
-            ):
+            elif self._deadlines.awaited_until(session_id, extensions) > now:
                 yield "reconnects", 0, delay_s, count
             else:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000

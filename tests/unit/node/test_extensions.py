@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -40,8 +40,9 @@ def behind(bus: Bus, node: int) -> None:
     bus.nodes[node].load.backlog = lambda: 1_000
 
 
-def many_arrive(bus: Bus, node: int) -> None:
-    bus.nodes[node].load.connections = itertools.count(0, 200).__next__
+def queues(bus: Bus, node: int) -> None:
+    """Overloads a member without making it lag. The members of a bus share the real scheduler."""
+    bus.nodes[node].load._scheduler = SimpleNamespace(delays_requests=True)
 
 
 async def renew(bus: Bus, node: int) -> None:
@@ -60,9 +61,9 @@ async def lifetime_s(bus: Bus, session: int = 7) -> float:
         (behind, 0, POSTPONED),
         (behind, 1, POSTPONED),
         (behind, 2, ON_TIME),
-        (many_arrive, 0, ON_TIME),
-        (many_arrive, 1, POSTPONED),
-        (many_arrive, 2, ON_TIME),
+        (queues, 0, ON_TIME),
+        (queues, 1, POSTPONED),
+        (queues, 2, ON_TIME),
     ],
 )
 async def test_a_session_depends_on_its_member_and_the_leader(bus: Bus, trouble, node, expected):
@@ -82,14 +83,11 @@ async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> No
     assert await lifetime_s(bus) == POSTPONED
 
 
-@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost many clients", "roams"])
+@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "roams"])
 async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
     if how == "roams":
         await renew(bus, 0)
-    bus.nodes[1].load.connections = lambda: 500
-    await asyncio.sleep(0 if how != "lost many clients" else 1.1)
     await renew(bus, 1)
-    bus.nodes[1].load._arriving_until = 0
     if how == "failed":
         bus.cut.add((1, 2))
     elif how == "reconnected":
@@ -97,9 +95,7 @@ async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how:
         bus.nodes[0].peer_changed(2, False)
     elif how == "stops":
         bus.nodes[1].drain()
-    elif how == "lost many clients":
-        bus.nodes[1].load.connections = lambda: 0
-    many_arrive(bus, 2)
+    queues(bus, 2)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -112,7 +108,7 @@ async def test_a_stream_that_has_moved_depends_on_its_new_member_only(bus: Bus) 
 
 @pytest.mark.parametrize(
     ("trouble", "node", "expected"),
-    [(behind, 1, POSTPONED), (behind, 2, UNSURE), (many_arrive, 2, ON_TIME)],
+    [(behind, 1, POSTPONED), (behind, 2, UNSURE), (queues, 2, ON_TIME)],
 )
 async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble, node, expected):
     trouble(bus, node)
@@ -121,7 +117,7 @@ async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble
 
 @pytest.mark.parametrize(
     ("trouble", "count", "delay_s"),
-    [(many_arrive, 1, 0), (behind, 1, UNSURE_S_MAX), (many_arrive, 40, WINDOW_S)],
+    [(queues, 1, 0), (behind, 1, UNSURE_S_MAX), (queues, 40, WINDOW_S)],
 )
 async def test_a_client_whose_stream_broke_may_try_another_member(
     bus: Bus, trouble, count, delay_s
@@ -140,7 +136,7 @@ async def test_a_client_whose_stream_broke_may_try_another_member(
 async def test_a_new_leader_learns_on_which_member_a_session_depends(bus: Bus, node, expected):
     await renew(bus, 1)
     bus.elect(3)
-    many_arrive(bus, node)
+    queues(bus, node)
     assert await lifetime_s(bus) == expected
 
 
@@ -148,7 +144,7 @@ async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -
     await renew(bus, 0)
     bus.cut |= {(1, 3), (3, 1)}
     bus.elect(3)
-    many_arrive(bus, 1)
+    queues(bus, 1)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -173,7 +169,7 @@ async def test_the_overloads_of_an_earlier_release_count(bus: Bus) -> None:
 
     bus.tap = downgrade
     await renew(bus, 1)
-    many_arrive(bus, 1)
+    queues(bus, 1)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -185,13 +181,11 @@ async def findings(bus: Bus) -> list[tuple[str, str, str]]:
 async def test_the_doctor_names_the_overloaded_member_while_a_session_is_overdue(bus: Bus) -> None:
     await renew(bus, 1)
     behind(bus, 1)
-    many_arrive(bus, 2)
     assert await findings(bus) == []
-    await asyncio.sleep(TTL_S + 3)
-    problem = (
-        "The expiry of 1 session is postponed, by 3 s so far, "
-        "because b is overloaded, or many clients arrive there."
-    )
+    await asyncio.sleep(TTL_S)
+    queues(bus, 2)
+    await asyncio.sleep(3)
+    problem = "The expiry of 1 session is postponed, by 3 s so far, because b is overloaded."
     assert await findings(bus) == [("warning", "b", problem)]
     await renew(bus, 1)
     await asyncio.sleep(1)
@@ -219,7 +213,7 @@ async def test_a_session_that_two_members_report_to_a_new_leader_depends_on_both
     await renew(bus, 0)
     await renew(bus, 1)
     bus.elect(3)
-    many_arrive(bus, node)
+    queues(bus, node)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -230,5 +224,5 @@ async def test_sessions_that_are_due_together_have_their_own_extensions(bus: Bus
     await bus.nodes[2].propose(SessionOpen(8, int(1000 * TTL_S)), soon())
     await renew(bus, 1)
     await bus.nodes[2].keep_alive([8], soon())
-    many_arrive(bus, node)
+    queues(bus, node)
     assert await asyncio.gather(lifetime_s(bus, 7), lifetime_s(bus, 8)) == expected

@@ -78,13 +78,12 @@ async def test_a_member_that_refuses_clients_because_it_lags_is_overloaded_throu
     assert measured.overloads(6.0) == [(3.5, 5.25)]
 
 
-@pytest.mark.parametrize(("each_tick", "overloads"), [(10, []), (100, [(0.0, 6.5)])])
-async def test_the_arrival_of_many_clients_is_an_overload(each_tick: int, overloads: list) -> None:
+async def test_bursts_of_clients_that_are_served_promptly_are_no_overload() -> None:
     measured = Load(timer := Lateness())
     for tick in range(40):
-        measured.connections = lambda tick=tick: each_tick * min(tick, 5)
+        measured.connections = lambda tick=tick: 250 * (tick % 7)
         timer.tick(tick / 4, (tick + 1) / 4)
-    assert measured.overloads(10.0) == overloads
+    assert measured.overloads(10.0) == [] and measured.left_at(10.0) < 0
 
 
 @pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
@@ -163,7 +162,7 @@ async def test_no_grace_ends_while_many_clients_wait_that_were_late_to_return(bu
     bus.nodes[2].load.backlog = lambda: 1_000
     await asyncio.sleep(2)
     bus.nodes[2].load.backlog = lambda: 0
-    assert 0.1 < await lifetime_s(bus, 1) < 0.4
+    assert await lifetime_s(bus, 1) == pytest.approx(0.5, abs=0.15)
 
 
 async def test_single_streams_that_break_extend_no_other_grace(bus: Bus, monkeypatch) -> None:
@@ -229,7 +228,7 @@ async def test_the_shortest_ttl_decides_how_long_keep_alives_wait(
 async def test_a_repeated_keep_alive_renews_its_session_and_ends_a_grace(
     bus: Bus, interval_s: int
 ) -> None:
-    """Only a session whose keep-alives are punctual, as with the shorter interval, takes the leader's fast path."""
+    """Only a punctual keep-alive, as with the shorter interval, takes the leader's fast path."""
     number = await tied(bus, 7)
     for _ in range(9 // interval_s):
         await asyncio.sleep(interval_s)
