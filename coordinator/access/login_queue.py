@@ -40,28 +40,26 @@ class _Attempt:
     quick: Callable[[], Any]
     slow: Callable[[], Awaitable[Any]]
     result: asyncio.Future[Any]
-    source_turn: int
-    name_turn: int
-    """`source_turn` and `name_turn` record when the attempt's address and its user name last had a turn.
 
-    The queue numbers its turns. When an attempt arrives, both fields are set to the number of the latest turn.
-    """
-
-    def place(self) -> list[int]:
-        """Returns the sort key. Attempts are sorted by the later of `source_turn` and `name_turn`, and then by the
-        earlier one.
-        """
-        return sorted((self.source_turn, self.name_turn), reverse=True)
+    @property
+    def client(self) -> tuple[str, str]:
+        return self.source, self.name
 
 
 class LoginQueue:
-    """Runs one slow password check at a time, and at most `logins_per_s_max` per second."""
+    """Runs one slow password check at a time, and at most `logins_per_s_max` per second.
+
+    The queue is served in rounds, in which each address and each name has at most one turn. After a turn, the other
+    attempts of that *client* (the pair of address and name) go to the back. Nothing else moves an attempt back, and each
+    round serves the front of the queue, so no attempt starves.
+    """
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._waiting: dict[_Attempt, None] = {}
-        """The waiting attempts, in the order of their arrival."""
-        self._turn = 0
+        """The waiting attempts, from the front of the queue to its back."""
+        self.refused = 0
+        """How many attempts were refused because the queue was full."""
         self._next_at = 0.0
         self._worker: asyncio.Task[None] | None = None
 
@@ -80,7 +78,7 @@ class LoginQueue:
         Once `slow` has begun, it runs to its end, even if the caller is cancelled.
         """
         loop = asyncio.get_running_loop()
-        attempt = _Attempt(source, name, quick, slow, loop.create_future(), self._turn, self._turn)
+        attempt = _Attempt(source, name, quick, slow, loop.create_future())
         self._waiting[attempt] = None
         if len(self._waiting) > self._limits.logins_max:
             self._refuse_one()
@@ -93,13 +91,16 @@ class LoginQueue:
             self._waiting.pop(attempt, None)
 
     def _refuse_one(self) -> None:
-        """Refuses the newest attempt of the client address or user name that has the most waiting attempts."""
+        """Finds the address or name with the most waiting attempts, and refuses the newest of its busiest client."""
         sources = Counter(each.source for each in self._waiting)
         names = Counter(each.name for each in self._waiting)
+        clients = Counter(each.client for each in self._waiting)
 
-        def competitors(attempt: _Attempt) -> list[int]:
-            return sorted((sources[attempt.source], names[attempt.name]), reverse=True)
+        def competitors(attempt: _Attempt) -> tuple[int, int, int]:
+            fewer, more = sorted((sources[attempt.source], names[attempt.name]))
+            return more, clients[attempt.client], fewer
 
+        self.refused += 1
         refused = max(reversed(self._waiting), key=competitors)
         del self._waiting[refused]
         most = self._limits.logins_max
@@ -115,17 +116,18 @@ class LoginQueue:
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
         while self._waiting:
-            await asyncio.sleep(self._next_at - loop.time())
-            for attempt in sorted(self._waiting, key=_Attempt.place):
-                del self._waiting[attempt]
+            sources: set[str] = set()
+            names: set[str] = set()
+            for attempt in list(self._waiting):
+                if attempt.source in sources or attempt.name in names:
+                    continue
+                self._waiting.pop(attempt, None)
                 if not attempt.result.done() and await self._check(attempt):
-                    self._turn += 1
-                    for other in self._waiting:
-                        if other.source == attempt.source:
-                            other.source_turn = self._turn
-                        if other.name == attempt.name:
-                            other.name_turn = self._turn
-                    break
+                    sources.add(attempt.source)
+                    names.add(attempt.name)
+                    await asyncio.sleep(self._next_at - loop.time())
+                    for other in [each for each in self._waiting if each.client == attempt.client]:
+                        self._waiting[other] = self._waiting.pop(other)
 
     async def _check(self, attempt: _Attempt) -> bool:
         """Checks an attempt and sets its result.

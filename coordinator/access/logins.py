@@ -93,7 +93,9 @@ class Logins:
         # There is only one thread, because a hash takes about 200 ms of CPU time and 64 MiB, and the event loop must
         # not be starved.
         self._thread = ThreadPoolExecutor(1, "passwords")
-        self._queue = LoginQueue(limits)
+        self.queue = LoginQueue(limits)
+        self.suspensions = 0
+        """How often the shortcut was suspended."""
         # Correct pairs of name and password are cached under an HMAC, whose key only this process has.
         self._key = secrets.token_bytes(32)
         self._remembered: dict[bytes, _Login] = {}
@@ -105,7 +107,7 @@ class Logins:
 
     async def hash(self, password: str) -> str:
         """Returns the hash of a new password. Raises RequestError if the login queue is full."""
-        return await self._queue.run(_source(), "", partial(self._aside, hash_password, password))
+        return await self.queue.run(_source(), "", partial(self._aside, hash_password, password))
 
     def check_size(self, password: str) -> None:
         """Raises RequestError if a password is too long."""
@@ -130,7 +132,7 @@ class Logins:
             if login is None:
                 verify = partial(self._verify, name, password)
                 recall = partial(self._recall, name, password)
-                checked: _Login = await self._queue.run(_source(), name, verify, recall)
+                checked: _Login = await self.queue.run(_source(), name, verify, recall)
                 login = checked
             token = self._issue(name, login.epoch, self._ttl_ms)
             _make_room(self._familiar)
@@ -151,12 +153,12 @@ class Logins:
             raise login_failed()
 
         with self._recorded(name):
-            user = await self._queue.run(_source(), name, refuse, recall)
+            user = await self.queue.run(_source(), name, refuse, recall)
             return self._issue(name, user.epoch, LASTING_MS)
 
     async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
         """Runs `check`, which verifies other credentials, in the same queue as passwords. Raises RequestError."""
-        return await self._queue.run(_source(), name, check)
+        return await self.queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:
         """Returns the non-expiring token of this client's last login, or "" if the client must log in."""
@@ -196,6 +198,7 @@ class Logins:
         login = self._recall(name, password)
         if login is None:
             self._familiar[client] = now + SUSPENDED_S
+            self.suspensions += 1
         return login
 
     def _recall(self, name: str, password: str) -> _Login | None:
@@ -238,7 +241,7 @@ class Logins:
 
     def close(self) -> None:
         """Stops the login queue and the hashing thread."""
-        self._queue.close()
+        self.queue.close()
         self._thread.shutdown(wait=False, cancel_futures=True)
 
 

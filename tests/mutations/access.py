@@ -36,8 +36,15 @@ MUTATIONS = [
     Mutation(
         "logins-take-turns",
         "coordinator/access/login_queue.py",
-        "sorted(self._waiting, key=_Attempt.place)",
-        "list(self._waiting)",
+        "attempt.source in sources or attempt.name in names",
+        "False",
+        LOGINS,
+    ),
+    Mutation(
+        "a-client-goes-to-the-back-after-its-turn",
+        "coordinator/access/login_queue.py",
+        "each.client == attempt.client",
+        "False",
         LOGINS,
     ),
     Mutation(

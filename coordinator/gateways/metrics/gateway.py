@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
+from coordinator.gateways.metrics.logins import LoginCollector
 from coordinator.gateways.metrics.node import NodeCollector
 from coordinator.gateways.metrics.upkeep import UpkeepCollector
 from coordinator.plugins.interface import Host
@@ -27,6 +28,7 @@ class _HostCollector(Collector):
 def setup(host: Host) -> None:
     """Serves the metrics of the process, the node, all gateways, and the `Host` that runs the gateways."""
     host.metrics(NodeCollector(host.node, host.measures))
+    host.metrics(LoginCollector(host))
     host.metrics(UpkeepCollector(host.measures))
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import random
 import time
 from types import SimpleNamespace
 
 import pytest
 
 from coordinator.access import logins as module
-from coordinator.access.login_queue import source_of
+from coordinator.access.login_queue import LoginQueue, source_of
 from coordinator.access.logins import Logins
 from coordinator.access.tokens import TokenVerifier
 from coordinator.errors import RequestError
@@ -119,6 +121,7 @@ async def test_passwords_with_each_request_are_limited_too(desk: Desk) -> None:
     assert desk.logins.last_token("bob", "right")
     assert not desk.logins.last_token("bob", "guess")
     assert not desk.logins.last_token("bob", "right")
+    assert desk.logins.suspensions == 1
     await asyncio.sleep(2 * module.SUSPENDED_S)
     token = desk.logins.last_token("bob", "right")
     verifier = TokenVerifier()
@@ -169,6 +172,64 @@ async def test_a_full_queue_lets_others_in_within_a_few_turns(desk: Desk, flood:
     ]
     assert await desk.turns_for("bob") < 3
     assert set(await asyncio.gather(*attempts)) == {"LOGIN_FAILED", "TOO_MANY_LOGINS"}
+
+
+@pytest.mark.parametrize("seed", range(30))
+async def test_no_mix_of_retrying_clients_starves_another_or_exceeds_the_rate(seed: int) -> None:
+    rng, queue, turns = random.Random(seed), LoginQueue(Limits()), []
+    clients = list(itertools.product("ABC", "xyz"))
+    newcomer, *others = rng.sample(clients, rng.randint(3, len(clients)))
+
+    async def log_in(client) -> None:
+        async def check() -> None:
+            turns.append((client, now()))
+
+        await queue.run(*client, check)
+
+    async def retry(next_client) -> None:
+        while True:
+            await log_in(next_client())
+            await asyncio.sleep(rng.choice((0, 0, TURN_S, 5 * TURN_S)))
+
+    programs = [itertools.repeat(each) for each in others for _ in range(rng.randint(1, 12))]
+    strangers = ((str(n), str(n)) for n in itertools.count())
+    programs += [strangers] * rng.choice((0, 0, 3))
+    tasks = [asyncio.create_task(retry(each.__next__)) for each in programs]
+    rivals = [each for each in others if set(each) & set(newcomer)]
+    try:
+        for _ in range(3):
+            await asyncio.sleep(rng.uniform(0, 10 * TURN_S))
+            before = len(turns)
+            # A round has at most six turns, and each rival can keep the newcomer out of one round.
+            await asyncio.wait_for(log_in(newcomer), 6 * (len(rivals) + 2) * TURN_S)
+            served = [client for client, _ in turns[before:]]
+            assert all(served.count(each) <= 1 for each in rivals if len(rivals) == 1)
+    finally:
+        for task in tasks:
+            task.cancel()
+        queue.close()
+    assert all(b - a > 0.999 * TURN_S for (_, a), (_, b) in itertools.pairwise(turns))
+
+
+async def test_a_full_queue_spares_a_client_between_two_floods_and_empties(desk: Desk) -> None:
+    floods = [("bob", ELSEWHERE), ("ann", HERE)] * LIMITS.logins_max
+    attempts = [desk.attempt(name, "old", source) for name, source in floods]
+    assert await desk.turns_for("bob", HERE) < 4
+    results = await asyncio.gather(*attempts)
+    assert desk.logins.queue.refused == results.count("TOO_MANY_LOGINS") > 0
+    assert len(desk.logins.queue) == 0 and await desk.turns_for("ann") < 2
+
+
+async def test_a_wrong_password_suspends_no_other_name_or_address(desk: Desk) -> None:
+    await desk.turns_for("bob")
+    neighbours = ("ann", HERE), ("bob", ELSEWHERE)
+    for each in neighbours:
+        await desk.turns_for(*each)
+    assert await desk.attempt("bob", "typo") == "LOGIN_FAILED"
+    for each in neighbours:
+        assert await desk.turns_for(*each) < 0.1
+    assert await desk.turns_for("bob") < 1
+    assert desk.logins.suspensions == 1
 
 
 async def test_a_password_that_changes_during_its_check_is_wrong(desk: Desk) -> None:
