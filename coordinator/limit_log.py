@@ -1,4 +1,4 @@
-"""Logs the connections that are closed because of a limit or a refused TLS handshake, for all protocols.
+"""Logs the clients that are turned away because of a limit or a refused TLS handshake, for all protocols.
 
 Most protocols can't tell the client why it was disconnected, and the client reconnects at once. So the log is the only
 place where the operator can learn the reason, and its lines need a rate limit.
@@ -59,6 +59,13 @@ def report_closed(client: str, excess: Excess) -> None:
 def report_refused_handshake(client: str, reason: str) -> None:
     """Logs why a client's TLS handshake was refused. `client` is the client's address."""
     _report("refused a client's TLS handshake", "TLS", client, reason, {"reason": reason})
+
+
+def report_truncated(client: str, limit: int) -> None:
+    """Logs that a DNS client's network gets more than `limit` large answers a second."""
+    setting = "dns_large_answers_per_s_max"
+    fields = {"limit": limit, "setting": setting}
+    _report("DNS answers are truncated because of a limit", setting, client, "", fields)
 
 
 def _report(event: str, group: str, client: str, what: str, fields: dict[str, Any]) -> None:

@@ -94,8 +94,11 @@ class Answers(Forwarder):
         """Maps the DNS token to the time when it will be retried. It is empty unless the cluster refused the token."""
         self._logged_at: dict[str, float] = {}
 
+    def own_domain(self, query: Query) -> Labels:
+        return next((each for each in self._domains if query.labels[-len(each) :] == each), ())
+
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
-        own = next((each for each in self._domains if query.labels[-len(each) :] == each), ())
+        own = self.own_domain(query)
         if own or not self._resolvers or query.labels[-1:] == (b"arpa",):
             answer = await self._ask_cluster(query, packet, stream, own)
             if own or not self._resolvers or (answer is not None and code_of(answer) == NOERROR):

@@ -28,6 +28,8 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.consul.services.requests import CatalogService
+from coordinator.gateways.dns.rate_limit import ResponseRateLimit
+from coordinator.gateways.dns.settings import DnsSettings
 
 RENEWALS_SAVE_S = 1.0
 """How long the agent waits before it saves a TTL check's new deadline. The delay lets many renewals share one write."""
@@ -57,6 +59,7 @@ class AgentHost:
         self.checks.output_delay_s = self.options.check_update_interval.seconds
         self.changed = asyncio.Event()
         """An event that is set, and replaced by a new event, whenever the registry changes."""
+        self.dns_rates = ResponseRateLimit(DnsSettings().dns_large_answers_per_s_max)
         self._first = config
         self._load = load
         self._folder = folder

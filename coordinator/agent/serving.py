@@ -142,7 +142,7 @@ async def running(
             await web.SockSite(runner, each, backlog=BACKLOG).start()
         answers = Answers(host, places.recursors, known)
         stack.push_async_callback(answers.close)
-        listener = _dns_listener(answers, places)
+        listener = _dns_listener(answers, places, host.dns_rates)
         stack.push_async_callback(listener.drain, STOP_S)
         for each in tcp:
             stack.callback((await loop.create_server(listener.connection, sock=each)).close)
@@ -176,10 +176,10 @@ def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
     return bound
 
 
-def _dns_listener(answers: Answers, places: Places) -> Listener:
+def _dns_listener(answers: Answers, places: Places, limit: ResponseRateLimit) -> Listener:
     defaults = DnsSettings()
     local = all(is_loopback(address) for address, _ in places.dns)
-    rates = None if local else ResponseRateLimit(defaults.dns_large_answers_per_s_max)
+    rates = None if local else limit
     info = ServerInfo(defaults.dns_udp_size_bytes_max, recursive=bool(places.recursors))
     return Listener(Responder(None, info, rates), answers, defaults.dns_tcp_idle_ms / 1000)
 

@@ -69,6 +69,7 @@ class Views:
             ("process_resident_memory_bytes", {}, resident_bytes()),
             ("coordinator_agent_connected", {}, int(host.sync.connected)),
             ("coordinator_agent_services", {}, len(host.registry.services)),
+            ("coordinator_dns_limited_answers_total", {}, host.dns_rates.refused),
             *(("coordinator_agent_checks", {"status": s}, checks[s]) for s in sorted(RESULTS)),
         ]
         return metrics_reply(request, figures)

@@ -1,8 +1,12 @@
 """HAProxy finds instances in DNS, with deploy/haproxy-services.cfg."""
 
 import json
+import re
+import socket
 import time
+from urllib.request import urlopen
 
+import dns.message
 import pytest
 
 from coordinator_client import connect
@@ -23,6 +27,15 @@ WAIT_S = 25
 """With its own defaults, HAProxy keeps the last instance for more than 30 s."""
 
 
+def configure(cluster, tmp_path, front, name):
+    text = (ROOT / "deploy/haproxy-services.cfg").read_text()
+    text = text.replace("10.0.0.9:8000", f"127.0.0.1:{front}")
+    text = text.replace(SRV, name)
+    for number, node in enumerate(cluster.nodes, 1):
+        text = text.replace(f"10.0.0.{number}:8600", node.gateways["dns"])
+    (tmp_path / "haproxy.cfg").write_text("global\n    maxconn 100\n    nbthread 1\n" + text)
+
+
 @pytest.mark.parametrize(
     ("name", "outage"),
     [
@@ -35,12 +48,7 @@ def test_haproxy_drops_the_last_instance_only_when_told(cluster, tmp_path, name,
     packages.need("haproxy")
     need_addresses(*HOSTS)
     front, back = find_free_ports(2)
-    text = (ROOT / "deploy/haproxy-services.cfg").read_text()
-    text = text.replace("10.0.0.9:8000", f"127.0.0.1:{front}")
-    text = text.replace(SRV, name.format(port=back))
-    for number, node in enumerate(cluster.nodes, 1):
-        text = text.replace(f"10.0.0.{number}:8600", node.gateways["dns"])
-    (tmp_path / "haproxy.cfg").write_text("global\n    maxconn 100\n    nbthread 1\n" + text)
+    configure(cluster, tmp_path, front, name.format(port=back))
 
     def reaches(*expected):
         """Waits until requests get the expected answers. An empty string stands for an error from HAProxy."""
@@ -82,3 +90,51 @@ def test_haproxy_drops_the_last_instance_only_when_told(cluster, tmp_path, name,
             until = time.monotonic() + 40
             wait_until(lambda: fetch(front) != last or time.monotonic() > until, 60, poll_s=0.2)
             assert fetch(front) == last
+
+
+@pytest.mark.parametrize(
+    ("source", "size", "kept"),
+    [
+        pytest.param("127.0.0.7", 8192, 10, marks=pytest.mark.full, id="same-query"),
+        pytest.param("127.0.0.1", 1232, 10, marks=pytest.mark.ci, id="same-address-and-name"),
+        pytest.param("127.0.0.1", 8192, 5, marks=pytest.mark.full, id="indistinguishable"),
+    ],
+)
+def test_haproxy_keeps_its_servers_beside_a_batch_job(cluster, tmp_path, source, size, kept):
+    packages.need("haproxy")
+    hosts = [f"127.0.1.{n}" for n in range(1, 11)]
+    need_addresses(source, *hosts)
+    front, back = find_free_ports(2)
+    configure(cluster, tmp_path, front, SRV)
+    query = dns.message.make_query(SRV, "SRV", use_edns=0, payload=size).to_wire()
+
+    def look_up():
+        """Sends each node more queries at once than its limit admits, so that a slow machine exceeds it too."""
+        with socket.socket(type=socket.SOCK_DGRAM) as link:
+            link.bind((source, 0))
+            for node in cluster.nodes * 150:
+                host, port = node.gateways["dns"].split(":")
+                link.sendto(query, (host, int(port)))
+        time.sleep(0.2)
+
+    def reached():
+        return {fetch(front) for _ in hosts}
+
+    with (
+        connect(cluster.endpoints, timeout_s=60) as client,
+        web_servers([(host, back) for host in hosts]),
+        Processes(tmp_path) as processes,
+    ):
+        for host in hosts:
+            definition = json.dumps({"address": host, "port": back})
+            client.put(f"/services/payments/instances/{host}", definition)
+        processes.start("haproxy", "haproxy", "-db", "-f", "haproxy.cfg")
+        wait_until(lambda: reached() == {*hosts}, WAIT_S, lambda: processes.log("haproxy"))
+        end = time.monotonic() + 8
+        while time.monotonic() < end:
+            look_up()
+            found = reached()
+            assert "" not in found and len(found) >= kept, processes.log("haproxy")
+    for node in cluster.nodes:
+        with urlopen(f"http://{node.client}/metrics") as reply:
+            assert re.search(rb"\ncoordinator_dns_limited_answers_total [1-9]", reply.read())

@@ -429,9 +429,16 @@ MUTATIONS = [
     of_services(
         "large-answers-have-a-rate",
         "gateways/dns/responder",
-        "self._rates.admit(client, now_s, len(message))",
+        "self._rates.admit(client, now_s, len(message), question)",
         "True",
         "responder",
+    ),
+    of_services(
+        "refused-clients-leave-tokens-to-others",
+        "gateways/dns/rate_limit",
+        "1 + int(reserved)",
+        "1",
+        "rate_limit",
     ),
     of_services(
         "large-answers-count-by-their-size",

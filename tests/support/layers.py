@@ -133,7 +133,9 @@ PACKAGES = {
         f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",
         "msgspec",
     ),
-    "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "msgspec structlog"),
+    "gateways.dns": allow(
+        f"net.outbound.resolver {GATEWAY}", "msgspec prometheus_client structlog"
+    ),
     "gateways.consul.services": allow(
         f"gateways.consul state.consul.sessions {GATEWAY}",
         "aiohttp msgspec structlog re2 coordinator_common.budget",

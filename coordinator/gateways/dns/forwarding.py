@@ -32,6 +32,10 @@ class Forwarder:
         self._questions_max = questions_max
         self._asking = 0
 
+    def own_domain(self, query: Query) -> tuple[bytes, ...]:
+        """Returns the domain of the queried name if only the cluster's nodes are asked for it, or else no labels."""
+        return ()
+
     async def ask(self, query: Query, packet: bytes, *, stream: bool) -> bytes | None:
         """Returns the first answer of a resolver, or None if none answers or too many queries are in progress.
 

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, Metric
+from prometheus_client.registry import Collector
+
 from coordinator.gateways.dns.forwarding import Forwarder
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
@@ -14,15 +19,29 @@ from coordinator.net.naming import split_address
 from coordinator.plugins.interface import Host
 
 
+class _RateMetrics(Collector):
+    def __init__(self, rates: ResponseRateLimit) -> None:
+        self._rates = rates
+
+    def collect(self) -> Iterator[Metric]:
+        yield CounterMetricFamily(
+            "coordinator_dns_limited_answers",
+            "DNS answers that were truncated because of `dns_large_answers_per_s_max`. The log names the clients.",
+            self._rates.refused,
+        )
+
+
 def setup(host: Host) -> None:
     """Serves DNS for the services in the catalog."""
     own, zone = host.settings.of(DnsSettings), host.shared(Zones).first
     resolvers = [split_address(address) for address in own.dns_forwarders]
     timeout_s, concurrent_max = own.dns_forward_ms / 1000, own.dns_forwards_max
+    rates = ResponseRateLimit(own.dns_large_answers_per_s_max)
+    host.metrics(_RateMetrics(rates))
     responder = Responder(
         zone,
         ServerInfo(own.dns_udp_size_bytes_max, bool(resolvers), host.node.freshness.is_stale),
-        ResponseRateLimit(own.dns_large_answers_per_s_max),
+        rates,
         looks_up_hosts=True,
     )
     forwarder = Forwarder(resolvers, timeout_s, concurrent_max) if resolvers else None

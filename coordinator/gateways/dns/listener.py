@@ -92,7 +92,8 @@ class Listener:
     ) -> None:
         answer = await self._find(pending, stream=False)
         now_s = asyncio.get_running_loop().time()
-        datagrams.send(self._responder.fit(pending.query, answer, client, now_s), sender)
+        own = self._forwarder is not None and bool(self._forwarder.own_domain(pending.query))
+        datagrams.send(self._responder.fit(pending.query, answer, client, now_s, own), sender)
 
     async def answer(
         self, packet: bytes, client: bytes, *, stream: bool, look_up: LookUp | None = None

@@ -1,17 +1,29 @@
 """Limits the rate of large answers over UDP for each client network (response rate limiting).
 
 The source address of a datagram is easy to forge. So a server whose answers are much larger than the queries could be
-used to flood others (an amplification attack). A client above the rate gets an empty answer, which tells it to ask
-again over TCP. That answer is no larger than the query.
+used to flood others (an amplification attack). A client above the rate gets a small answer, which tells it to ask
+again over TCP.
+
+The clients of a network share its rate, and those that exceed it should bear the cost. So the more often an address or
+one of its questions was refused lately, the more tokens it must leave to the others. That never admits more answers,
+and has no effect on a network that stays below the rate.
 """
 
 from __future__ import annotations
 
 import math
 from collections import OrderedDict
+from collections.abc import Hashable
+from ipaddress import ip_address
+
+from coordinator.limit_log import report_truncated
 
 NETWORKS_MAX = 10_000
 """The maximum number of networks whose rate is tracked. Above it, the least recently seen network is evicted."""
+REFUSED_MAX = 10_000
+"""The maximum number of addresses and questions whose refusals are counted. The least recently refused is evicted."""
+FADE_S = 2.0
+"""The time constant with which the counts of refusals decay."""
 SMALL_SIZE_BYTES_MAX = 512
 """Answers up to this size are not limited."""
 TOKEN_SIZE_BYTES = 4_096
@@ -27,20 +39,41 @@ class ResponseRateLimit:
     def __init__(self, per_s: int) -> None:
         self._per_s = per_s
         self._buckets: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
+        self._refusals: OrderedDict[Hashable, tuple[float, float]] = OrderedDict()
+        self.refused = 0
+        """The total number of answers that were not admitted."""
 
-    def admit(self, packed: bytes, now_s: float, size: int = TOKEN_SIZE_BYTES) -> bool:
+    def admit(
+        self, packed: bytes, now_s: float, size: int = TOKEN_SIZE_BYTES, question: Hashable = None
+    ) -> bool:
         """Returns whether a client at this address may get a large answer now; takes its tokens if so.
 
-        Any answer is admitted if the bucket has one token. If the answer costs more, the balance becomes negative.
+        Any answer is admitted if the client may take one token. If the answer costs more, the balance can become
+        negative. `question` tells the programs at one address apart.
         """
         network = packed[: _NETWORK_SIZES.get(len(packed), len(packed))]
         left, since = self._buckets.pop(network, (float(self._per_s), now_s))
         left = min(float(self._per_s), left + (now_s - since) * self._per_s)
-        admitted = left >= 1
+        counts = {key: self._count(key, now_s) for key in (packed, (packed, hash(question)))}
+        # Each of the two counts reserves less than a third of the bucket, so a full bucket admits everybody.
+        reserved = sum(self._per_s / 3 * n / (n + self._per_s) for n in counts.values())
+        admitted = left >= 1 + int(reserved)
         self._buckets[network] = (
             left - math.ceil(size / TOKEN_SIZE_BYTES) if admitted else left,
             now_s,
         )
         if len(self._buckets) > NETWORKS_MAX:
             self._buckets.popitem(last=False)
+        if not admitted:
+            self.refused += 1
+            report_truncated(str(ip_address(packed)) if packed else "", self._per_s)
+            for key, count in counts.items():
+                self._refusals[key] = count + 1, now_s
+                self._refusals.move_to_end(key)
+                if len(self._refusals) > REFUSED_MAX:
+                    self._refusals.popitem(last=False)
         return admitted
+
+    def _count(self, key: Hashable, now_s: float) -> float:
+        count, since = self._refusals.get(key, (0.0, now_s))
+        return count * math.exp(min(since - now_s, 0) / FADE_S)

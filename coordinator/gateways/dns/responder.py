@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from coordinator.gateways.dns.messages import (
     Answer,
     ServerInfo,
+    read_answer,
     write_answer,
     write_truncated,
 )
@@ -19,6 +20,7 @@ from coordinator.gateways.dns.queries import (
     RD,
     REFUSED,
     SERVFAIL,
+    SRV,
     InvalidQuery,
     Query,
     read_query,
@@ -74,7 +76,7 @@ class Responder:
             return found
         query, answer = found
         message = write_answer(query, answer, self._info, self.room(query))
-        return self.fit(query, message, client, now_s)
+        return self.fit(query, message, client, now_s, answer)
 
     def answer_message(self, packet: bytes, client: bytes = b"") -> bytes | Pending | None:
         """Returns the reply to a message over TCP, or None if it gets no reply."""
@@ -87,14 +89,25 @@ class Responder:
         """Returns the size of the largest datagram for this client."""
         return min(query.udp_size, self._info.udp_size)
 
-    def fit(self, query: Query, message: bytes, client: bytes, now_s: float) -> bytes:
-        """Returns the message if it may be sent as a datagram, or else an answer that asks to use TCP."""
+    def fit(
+        self, query: Query, message: bytes, client: bytes, now_s: float, own: Answer | bool = False
+    ) -> bytes:
+        """Returns the message if it may be sent as a datagram, or else an answer that asks to use TCP.
+
+        `own` is the message's content if that is at hand, and otherwise whether a node of the cluster wrote it.
+        """
         if len(message) <= SMALL_SIZE_BYTES_MAX:
             return message
+        question = query.labels, query.type, query.udp_size
         if len(message) <= self.room(query) and (
-            self._rates is None or self._rates.admit(client, now_s, len(message))
+            self._rates is None or self._rates.admit(client, now_s, len(message), question)
         ):
             return message
+        if own and query.type == SRV:
+            # HAProxy uses a truncated SRV answer as it is, and would drop all servers for an empty one. This answer
+            # gives an attacker nothing, because a query that announces a small size always gets the same.
+            answer = read_answer(query, message) if own is True else own
+            return write_answer(query, answer, self._info, SMALL_SIZE_BYTES_MAX)
         return write_truncated(query, self._info)
 
     def fail(self, query: Query) -> bytes:

@@ -1,8 +1,10 @@
 """Tests which token an agent uses for DNS queries, and how the host names of instances are resolved."""
 
+import asyncio
 import contextlib
 import socket
 
+import dns.flags
 import dns.message
 import dns.rcode
 import dns.rdatatype
@@ -10,6 +12,7 @@ import dns.rrset
 import pytest
 from structlog.testing import capture_logs
 
+from coordinator.agent import serving
 from coordinator.agent.recursors import addresses_in
 from coordinator.net.outbound import resolver
 from coordinator.state.commands import DeleteUser
@@ -142,3 +145,20 @@ async def test_a_service_follows_the_ipv6_address_of_its_host(consul, agent):
             assert await found(agent, "web") == ["10.0.0.1"]
             assert await found(agent, "web", "AAAA") == ([address] if address else "NOERROR")
             assert bool((await agent.resolve("web.node.consul", "AAAA")).answer) == bool(address)
+
+
+async def test_the_rate_limit_leaves_some_srv_records_and_is_counted(consul, agent, monkeypatch):
+    # An agent that listens only on loopback has no limit.
+    monkeypatch.setattr(serving, "is_loopback", lambda _: False)
+    for n in range(12):
+        body = {"Node": f"n{n}", "Address": f"10.0.0.{n}", "Service": {"Service": "a", "Port": 80}}
+        await consul.put("catalog/register", body)
+    async with agent.running():
+        assert len(await found(agent, "a", "SRV")) == 12
+        now_s = asyncio.get_running_loop().time()
+        assert agent.host.dns_rates.admit(bytes([127, 0, 0, 9]), now_s, 10**9)
+        limited = await agent.resolve("a.service.consul", "SRV")
+        assert limited.flags & dns.flags.TC and len(limited.wire) <= 512
+        assert 0 < len(limited.answer[0]) == len(limited.additional)
+        figures = {f["Name"]: f["Value"] for f in (await agent.get("agent/metrics")).json["Gauges"]}
+        assert figures["coordinator_dns_limited_answers_total"] == 1

@@ -147,6 +147,15 @@ def test_above_the_rate_large_answers_need_tcp() -> None:
     assert len(texts(ask(responder, PAY, "A", stream=True).answer)) == 40
 
 
+def test_above_the_rate_srv_answers_have_what_any_small_query_gets() -> None:
+    responder, asked = make_responder(full(15), rate=1), query(PAY, "SRV")
+    whole, limited = send(responder, asked), send(responder, asked)
+    small = send(responder, query(PAY, "SRV", 512))
+    assert len(texts(whole.answer)) == 15 and limited.flags & dns.flags.TC
+    assert limited.answer and limited.answer == small.answer
+    assert len(limited.wire) == len(small.wire) <= 512
+
+
 def test_forwarded_answers_have_to_fit_too() -> None:
     responder = make_responder(full(), recursive=True, rate=2)
     forward = responder.answer_datagram(query("example.com.", "A", 1000).to_wire(), CLIENT, 0.0)
