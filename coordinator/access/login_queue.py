@@ -50,8 +50,8 @@ class LoginQueue:
     """Runs one slow password check at a time, and at most `logins_per_s_max` per second.
 
     The queue is served in rounds, in which each address and each name has at most one turn. After a turn, the other
-    attempts of that *client* (the pair of address and name) go to the back. Nothing else moves an attempt back, and each
-    round serves the front of the queue, so no attempt starves.
+    attempts of that *client* (the pair of address and name) go to the back. Nothing else moves an attempt back, and
+    each round serves the front of the queue, so no attempt starves.
     """
 
     def __init__(self, limits: Limits) -> None:

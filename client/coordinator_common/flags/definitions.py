@@ -75,7 +75,7 @@ class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     healthy_min: int | None = None
     """The minimum number of the service's instances that must be healthy."""
     healthy_percent_min: float | None = None
-    """The minimum percentage of the service's instances that must be healthy."""
+    """The minimum percentage of healthy instances among those that are healthy or have failed."""
     metric: str | None = None
     """The name of a metric whose values an external program posts to the HTTP API."""
     min: float | None = None

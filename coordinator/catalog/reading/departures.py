@@ -82,7 +82,7 @@ class _Removal(NamedTuple):
     cause: Cause
 
 
-def _fault_of(cause: Cause, status: str) -> Fault | None:
+def fault_of(cause: Cause, status: str) -> Fault | None:
     """Returns how a removed instance failed; None if it left in an orderly way. `status` is its last status."""
     if status in OPERATORS_STATUSES:
         return None
@@ -152,7 +152,7 @@ class Departures:
     ) -> None:
         """Counts the instances that left a service in one revision, and decides whether the service has died."""
         faults = [
-            _fault_of(each.cause, state.status)
+            fault_of(each.cause, state.status)
             for each, state in zip(removals, last_states, strict=True)
         ]
         delayed = any(state.guarded for state in last_states)

@@ -23,6 +23,7 @@ from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
 from coordinator.features.flags.changes import change_flag
+from coordinator.features.flags.failures import Failures
 from coordinator.features.flags.jobs import INVALID_FLAG
 from coordinator.features.flags.reader import EVERY, QUICK_BYTES, FlagReader, StoredFlag
 from coordinator.node.reads.watches import MatchedBatch
@@ -77,8 +78,7 @@ class RolloutRunner:
         """The flags to check next, as an ordered set."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
         """The timers that schedule the next check of each flag."""
-        self._health: dict[str, tuple[int, int]] = {}
-        """Caches `(healthy instances, all instances)` for each service, until the service changes."""
+        self._failures = Failures(node, services)
         self._wake = asyncio.Event()
 
     def register(self, background: Background) -> None:
@@ -152,7 +152,7 @@ class RolloutRunner:
             self._gated[service].remove(name)
             if not self._gated[service]:
                 del self._gated[service]
-                self._health.pop(service, None)
+                self._failures.forget(service)
         del self._read_at[name]
         self._lowered.pop(name, None)
         self._crossed.pop(name, None)
@@ -161,19 +161,21 @@ class RolloutRunner:
 
     async def _follow_services(self) -> None:
         subscription = self._services.subscribe(EVERY_SERVICE)
-        self._health.clear()
         try:
             while True:
                 await subscription.wait()
                 step, slicer = subscription.take(), TimeSlicer(SYSTEM)
-                changed = (
-                    set(self._gated)
-                    if step is None
-                    else {each.instance.service for each in step.changes}
-                )
+                if step is None:
+                    self._failures.reset()
+                    changed = {*self._gated, *self._services.services()}
+                else:
+                    changed = {each.instance.service for each in step.changes}
+                    for each in step.changes:
+                        gated = each.instance.service in self._gated
+                        self._failures.note(each, step.revision, gated=gated)
                 for service in changed:
-                    self._health.pop(service, None)
-                for service in changed:
+                    if step is None:
+                        self._failures.read(service)
                     self._check(*self._gated.get(service, ()))
                     if slicer.due:
                         await slicer.pause()
@@ -213,8 +215,9 @@ class RolloutRunner:
                         await slicer.pause()
                     if (found := self._active.get(name)) is None:
                         continue
+                    grace_s = self._grace_s(found[1])
                     if (due_s := self._due_s(*found)) > 0:
-                        self._check_later(name, due_s)
+                        self._check_later(name, min(due_s, grace_s))
                         continue
                     await writes.acquire()
                     changes.create_task(self._change(*found)).add_done_callback(
@@ -232,7 +235,7 @@ class RolloutRunner:
             return self._read_at[stored.name] + later_s - now
         if rollout.gates and not self._services.ready:
             return RETRY_S
-        if self._fault(rollout) is not None:
+        if self._fault(stored, rollout) is not None:
             return self._crossed.setdefault(stored.name, now) + later_s - now
         self._crossed.pop(stored.name, None)
         if not rollout.steps or stored.fault:
@@ -246,24 +249,21 @@ class RolloutRunner:
             - max(age_s, now - self._read_at.get(stored.name, now))
         )
 
-    def _fault(self, rollout: Rollout) -> str | None:
+    def _fault(self, stored: StoredFlag, rollout: Rollout) -> str | None:
         """Returns a message that says which gate of the rollout is crossed, or None if no gate is crossed."""
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:
-            if gate.service is not None and (
-                fault := service_fault(gate, *self._health_of(portable_service(gate.service)))
-            ):
-                return fault
+            if gate.service is not None and (name := portable_service(gate.service)) in self._gated:
+                health = self._failures.health(name, stored.kv.mod_revision)
+                if fault := service_fault(gate, *health):
+                    return fault
         return None
 
-    def _health_of(self, service: str) -> tuple[int, int]:
-        if (found := self._health.get(service)) is None:
-            instances = self._services.service(service)
-            found = sum(instance.healthy for instance in instances), len(instances)
-            if service in self._gated:
-                self._health[service] = found
-        return found
+    def _grace_s(self, rollout: Rollout) -> float:
+        """Returns in how many seconds a gate of the rollout may be crossed although no instance changes."""
+        now, services = self._loop.time(), _services_of(rollout) if self._services.ready else ()
+        return min((self._failures.tally(each).until - now for each in services), default=CHECK_S)
 
     async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
         """Rolls a flag back, removes its steps or takes its next step, unless another node has done so."""
@@ -274,7 +274,7 @@ class RolloutRunner:
         fault: str | None
         if (kept := self._lowered.get(name)) is not None:
             changed, fault = replace(definition, rollout=kept), kept.stopped
-        elif (fault := self._fault(rollout)) is not None:
+        elif (fault := self._fault(stored, rollout)) is not None:
             changed = stop(definition, fault)
         elif self._due_s(stored, rollout) > 0:
             # The service has just recovered, or the flag has changed.
