@@ -5,13 +5,16 @@ from __future__ import annotations
 import contextlib
 import json
 import random
+import socket
+import subprocess
+import sys
 import time
 from typing import Any
 from urllib.request import Request, urlopen
 
 import pytest
 
-from coordinator_client import Flags, connect
+from coordinator_client import Flags, TcpCheck, TtlCheck, connect
 from tests.cluster.harness import Cluster, wait_until
 
 USERS = [f"user-{number}" for number in range(500)]
@@ -95,3 +98,41 @@ def test_a_rollout_ends_within_a_second_when_a_service_fails(shared_cluster: Clu
             wait_until(lambda: not flags.get("checkout", False), 10, lambda: "still on")
             assert time.monotonic() - began < 1
         client.delete("/flags/checkout")
+
+
+CRASHING = """
+import os, sys
+from coordinator_client import connect
+connect(sys.argv[1:], timeout_s=60).register("shop", "127.0.0.1", 90, ttl_s=5).open()
+os._exit(1)
+"""
+
+
+@pytest.mark.ci
+def test_a_gate_spares_a_deployment_and_stops_crashes_while_a_node_is_down(cluster):
+    with connect(cluster.endpoints, timeout_s=60) as client:
+
+        def stopped():
+            return json.loads(client.get("/flags/checkout").value)["rollout"].get("stopped")
+
+        def healthy(count):
+            wait_until(lambda: sum(i.healthy for i in client.instances("shop")) == count, 60, str)
+
+        for n in range(4):
+            client.put(f"/services/shop/instances/{n}", '{"address": "127.0.0.1", "port": 80}')
+        gate = {"service": "shop", "healthy_percent_min": 90}
+        client.put("/flags/checkout", definition(gates=[gate]))
+        checks = {"port": TcpCheck(interval_s=1), "ready": TtlCheck(ttl_s=60)}
+        for drain_s in 0, 0, 0.5:
+            with socket.create_server(("127.0.0.1", 0)) as server:
+                place = server.getsockname()
+                with client.register("shop", *place, checks=checks, drain_s=drain_s) as new:
+                    new.report("ready", "passing")
+                    healthy(5)
+        cluster.kill(1)
+        for _ in range(2):
+            healthy(4)
+            assert not stopped()
+            subprocess.run([sys.executable, "-c", CRASHING, *cluster.endpoints], timeout=90)
+        wait_until(stopped, 90, lambda: "the rollout goes on")
+        assert stopped().startswith("4 of 6")
