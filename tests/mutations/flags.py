@@ -15,6 +15,14 @@ def of_flags(name: str, module: str, old: str, new: str, test: str) -> Mutation:
 
 
 MUTATIONS = [
+    of_flags(
+        "draining-is-not-failing",
+        "failures",
+        "after.healthy or _withdrawn(after)",
+        "after.healthy",
+        "gates",
+    ),
+    of_flags("crashes-cross-a-gate", "failures", "gated and _crashed(change)", "False", "gates"),
     Mutation(
         "a-push-overwrites-no-concurrent-change",
         "client/coordctl/config_files/commands.py",
