@@ -13,6 +13,7 @@ from functools import partial
 from typing import Annotated, Any
 
 import msgspec
+import structlog
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
@@ -101,6 +102,8 @@ SwitchedOff = Annotated[
         "Otherwise the field is missing."
     ),
 ]
+
+log = structlog.get_logger()
 
 
 class FlagPath(Struct, kw_only=True):
@@ -687,6 +690,7 @@ class FlagApi:
             stopped = stop(stored.flag.definition, fault)
             written = await change_flag(call.node, stored, stopped, call.deadline_s())
             if written is not None:
+                log.info("changed a rollout", flag=stored.name, percent=0, reason=fault)
                 return MetricsReply(revision=written, stopped=fault)
         raise _busy()
 

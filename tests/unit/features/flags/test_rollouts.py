@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from coordinator.features.flags import reader, rollouts
 from coordinator.settings.core import Limits
@@ -132,7 +133,9 @@ async def test_a_metric_ends_a_rollout(stage: Stage) -> None:
     path = "/api/v1/flags/a/metrics"
     for metrics in ({"errors": 0.05}, {"sales": 10, "other": 1e9}, {}):
         assert "stopped" not in (await stage.ask("POST", path, metrics)).json
-    reply = (await stage.ask("POST", path, {"sales": 9.5}, node=1)).json
+    with capture_logs() as logs:
+        reply = (await stage.ask("POST", path, {"sales": 9.5}, node=1)).json
+    assert reply["stopped"] in [each.get("reason") for each in logs]
     assert reply["stopped"] == "sales is 9.5, less than 10"
     assert (await stage.wait_rollout("a", 0))["stopped"] == reply["stopped"]
     # The rollout has ended already.
