@@ -1,6 +1,10 @@
 """Divides a webhook's undelivered changes into requests that are small enough for its target (the HTTP server).
 
 A request contains either whole revisions, or a part of a single revision.
+
+A failure does not show whether the request was too large or the target had an outage. So a lowered size limit is soon
+doubled on trial. If the target accepts the larger request, the limit doubles again. If not, the previous limit returns,
+and the next trial comes four times as late.
 """
 
 from __future__ import annotations
@@ -20,11 +24,8 @@ COMBINED_BYTES_MAX = 64 * KIB
 """The size limit for a request body that combines revisions. Common web frameworks accept this size by default."""
 SMALL_BYTES = 4 * KIB
 """A body up to this size is unlikely to fail because of its size."""
-GROW_AFTER = 16
-"""After the size limit was lowered, it doubles again once the target has accepted this many requests.
-
-A request counts only if it was answered quickly, and was larger than half of the current limit.
-"""
+TRIAL_INTERVAL_MAX = 64
+"""The largest number of full requests between two trials of a doubled size limit."""
 
 
 def changes_in(batches: Iterable[MatchedBatch]) -> Iterator[Change]:
@@ -44,7 +45,9 @@ class Backlog:
         self._progress = progress
         self._size_max = self._limit = size_max
         self._changes: deque[Change] = deque()
-        self._quick = 0
+        self._on_trial = False
+        """Whether the limit was doubled, and the target has not accepted a full request since."""
+        self._trial_interval = self._until_trial = 1
 
     def __len__(self) -> int:
         return len(self._changes)
@@ -116,16 +119,26 @@ class Backlog:
         if plan.count == 1:
             found = self._request(1, limit)
         else:
-            self._limit, self._quick = limit, 0
+            interval = 1
+            if self._on_trial and size > self._limit // 2:
+                limit = self._limit // 2
+                interval = min(4 * self._trial_interval, TRIAL_INTERVAL_MAX)
+            self._limit, self._on_trial = limit, False
+            self._trial_interval = self._until_trial = interval
             found = self.next() if combined else self._within(limit, plan.count - 1)
         return found if len(found.body) < size else None
 
-    def remove(self, request: Request, *, quick: bool) -> None:
-        """Removes the changes of an accepted request. `quick` says whether it ended well within the timeout."""
+    def remove(self, request: Request) -> None:
+        """Removes the changes of an accepted request, and doubles the size limit if a trial is due."""
         self._drop(_plan_of(request).count)
-        self._quick += quick and 2 * len(request.body) > self._limit
-        if self._quick >= GROW_AFTER:
-            self._limit, self._quick = min(2 * self._limit, self._size_max), 0
+        if not self._changes:
+            return  # The request may not have been full, so it says nothing about the limit.
+        if self._on_trial:
+            self._trial_interval = 1
+        self._until_trial -= 1
+        self._on_trial = self._until_trial <= 0 and self._limit < self._size_max
+        if self._on_trial:
+            self._limit = min(2 * self._limit, self._size_max)
 
     def _drop(self, count: int) -> None:
         for _ in range(count):

@@ -31,6 +31,8 @@ SAVE_S = 1.0
 """How long the result of a request may remain unsaved."""
 GATHER_S = 0.05
 """The minimum time between requests, unless changes are already waiting. Each request costs a write of its plan."""
+READ_AHEAD = 1024
+"""How many waiting changes are read before a request is built. That many fill a request, however small they are."""
 IDLE_S = 5.0
 """How often an idle webhook checks whether its progress should be saved."""
 RETRY_S = 1.0
@@ -137,11 +139,17 @@ class Delivery:
 
     async def _fill(self, backlog: Backlog, feed: Feed, timeout_s: float) -> None:
         """Adds the next changes to the backlog, if there are any within `timeout_s`."""
-        batches = await feed.take(timeout_s)
-        slicer = TimeSlicer(self.webhook.owner)
-        for change in changes_in(batches):
-            backlog.add(change)
-            await slicer.step()
+        while True:
+            batches = await feed.take(timeout_s)
+            slicer = TimeSlicer(self.webhook.owner)
+            for change in changes_in(batches):
+                backlog.add(change)
+                await slicer.step()
+            # History comes in pages, which may have few matching changes. With one request for each page, a slow target
+            # would never catch up with a busy cluster.
+            if feed.seen is not None or len(backlog) >= READ_AHEAD:
+                return
+            timeout_s = 0
 
     async def _send(self, request: Request, backlog: Backlog | None = None) -> None:
         """Retries a request until the target accepts it, and then removes its changes from the backlog.
@@ -154,12 +162,17 @@ class Delivery:
             if backlog and result.may_be_size:
                 suspicious += 1
                 if smaller := backlog.smaller(request, result, suspicious):
+                    log.info(
+                        "a webhook tries a smaller request",
+                        webhook=self.webhook.id,
+                        reason=str(result),
+                        size_bytes=len(smaller.body),
+                    )
                     request, failures, suspicious = smaller, 0, 0
                     continue
             await asyncio.sleep(self._pause_s(failures))
         if backlog:
-            quick = 4 * result.duration_ms < self._settings.webhook_request_ms
-            backlog.remove(request, quick=quick)
+            backlog.remove(request)
 
     async def _announce(self, request: Request) -> bool:
         """Saves the plan of a request; returns whether the request may be sent."""

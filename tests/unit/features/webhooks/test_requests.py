@@ -31,7 +31,7 @@ def changes_requests(webhook, revision, batches, size_max):
     while backlog:
         yield (request := backlog.next())
         revision = request.revision
-        backlog.remove(request, quick=True)
+        backlog.remove(request)
 
 
 def read(requests: list[Request]) -> list[Any]:
