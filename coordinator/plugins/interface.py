@@ -68,6 +68,8 @@ class Gateway:
     """A dataclass of settings; see `settings/fields.py`."""
     switch: str = ""
     """The name of the setting that turns the gateway on when it has a value; empty if the gateway is always on."""
+    reaches_out: bool = False
+    """Whether the gateway's tasks act outside the cluster. A clone holds them back (`node/serving/clone.py`)."""
 
     def is_on(self, settings: Settings) -> bool:
         """Returns whether a node with this configuration runs the gateway."""

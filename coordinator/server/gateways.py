@@ -34,15 +34,25 @@ GATEWAYS = (
     Gateway("DNS", "coordinator.gateways.dns.gateway", DnsSettings, "dns_address"),
     Gateway("xDS", "coordinator.gateways.xds.gateway", XdsSettings),
     Gateway("configuration", "coordinator.features.configuration.gateway"),
-    Gateway("health checks", "coordinator.checks.runner", CheckSettings),
+    Gateway("health checks", "coordinator.checks.runner", CheckSettings, reaches_out=True),
     Gateway("dead services", "coordinator.features.dead_services.gateway", DeadServiceSettings),
     Gateway("doctor", "coordinator.features.doctor.gateway"),
-    Gateway("backups", "coordinator.features.backups.schedule", BackupSettings, "backup_dir"),
+    Gateway(
+        "backups",
+        "coordinator.features.backups.schedule",
+        BackupSettings,
+        "backup_dir",
+        reaches_out=True,
+    ),
     Gateway("quotas", "coordinator.features.quotas.gateway"),
-    Gateway("webhooks", "coordinator.features.webhooks.gateway", WebhookSettings),
+    Gateway("webhooks", "coordinator.features.webhooks.gateway", WebhookSettings, reaches_out=True),
     Gateway("feature flags", "coordinator.features.flags.gateway", FlagSettings),
     Gateway(
-        "refresh", "coordinator.features.configuration.refresh", RefreshSettings, "refresh_networks"
+        "refresh",
+        "coordinator.features.configuration.refresh",
+        RefreshSettings,
+        "refresh_networks",
+        reaches_out=True,
     ),
 )
 

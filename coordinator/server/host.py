@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
@@ -21,13 +22,15 @@ from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
 from coordinator.plugins.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.server.callers import NamedUser
+from coordinator.server.clone_hold import CloneHold
 from coordinator.server.confirming import Confirming
 from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
 from coordinator.server.sites import HttpServer, HttpSite
-from coordinator.server.tasks import Supervisor
+from coordinator.server.tasks import Run, Supervisor
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Setting, declared
 from coordinator.state.accounts import Concerned
+from coordinator.state.model import SYSTEM
 from coordinator.work.workers import Workers
 
 if TYPE_CHECKING:
@@ -80,7 +83,8 @@ class NodeHost:
             for setting in declared(gateway.settings)
         }
         self._tasks = Supervisor(self.node)
-        self.task = self._tasks.task
+        self._hold = CloneHold(access.node_of(SYSTEM))
+        self._reaches_out = False
         self.on_stop = self._tasks.on_stop
         self._tcp: dict[str, TcpPort] = {}
         self._udp: dict[str, UdpPort] = {}
@@ -102,10 +106,14 @@ class NodeHost:
             self._add_tcp(HTTP_ADDRESS, endpoint, tls=False)
         for gateway in gateways:
             if gateway.is_on(settings):
-                self._purpose = gateway.name
+                self._purpose, self._reaches_out = gateway.name, gateway.reaches_out
                 gateway.load()(self)
 
     # --- for gateways ---------------------------------------------------------------------------------
+
+    def task(self, name: str, run: Run, *, leader_only: bool = False) -> None:
+        run = partial(self._hold.run, run) if self._reaches_out else run
+        self._tasks.task(name, run, leader_only=leader_only)
 
     def acting_as(self, user: str) -> User:
         return self._user(self._access.node_of(user))

@@ -16,7 +16,13 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from coordinator.state.archive import Gap, Scope
-from coordinator.state.commands import Compact, encode_bundle, encode_command, encode_proposal
+from coordinator.state.commands import (
+    Compact,
+    Write,
+    encode_bundle,
+    encode_command,
+    encode_proposal,
+)
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import ARCHIVE_VERSION, RESTORED, Head, SetBackHead, with_set_back
 from coordinator.state.revision_jump import bumped
@@ -24,16 +30,22 @@ from coordinator.state.snapshot import Section
 from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
 
 
-def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]:
+def as_new_cluster(
+    machine: StateMachine, revision_bump: int, write: Write | None = None
+) -> Iterator[bytes]:
     """Yields a snapshot of the state for a new cluster, in slices of bytes.
 
-    The function changes `machine`, which must not be used afterwards.
+    The function changes `machine`, which must not be used afterwards. `write` is a last change of its keys.
 
     The result depends only on the arguments. Raises ValueError if the revision would become too large.
     """
     before = machine.revision
     revision = bumped(before, revision_bump)
     machine.replace_sessions_by_successors()
+    if write is not None:
+        machine.apply(encode_bundle([encode_proposal(0, 0, encode_command(write))]))
+        # The successor sessions may have used up a bump of 1.
+        revision = max(revision, machine.revision)
     compact = encode_command(Compact(machine.revision))
     machine.apply(encode_bundle([encode_proposal(0, 0, compact)]))
     if machine.version >= ARCHIVE_VERSION:

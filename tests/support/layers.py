@@ -200,7 +200,7 @@ PACKAGES = {
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl "
-        "coordinator_common.webhook_keys coordinator_client.pb",
+        "coordinator_common.webhook_keys coordinator_common.diagnosis.clone coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
@@ -211,7 +211,7 @@ PACKAGES = {
     "server": allow(
         "errors settings.core settings.fields metrics.measures net access plugins.interface shares.connections work "
         f"state.accounts {NODE}",
-        "aiohttp prometheus_client structlog",
+        "aiohttp prometheus_client structlog coordinator_common.diagnosis.clone",
     ),
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
@@ -302,8 +302,9 @@ PACKAGES = {
     ),
     "tools.recovery": allow(
         "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "
-        "server.gateways settings consensus state",
-        "click msgspec structlog coordinator_common.diagnosis.recovery coordinator_common.printing",
+        "server.gateways settings consensus state node.serving.clone",
+        "click msgspec structlog coordinator_common.diagnosis.recovery coordinator_common.printing "
+        "coordinator_common.diagnosis.clone coordinator_common.validation coordinator_common.webhook_keys",
     ),
     "server.logs": allow(
         "settings.core errors",

@@ -129,7 +129,7 @@ class ExamineRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ExamineResponse(_message.Message):
-    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys")
+    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys", "clone")
     class Certificate(_message.Message):
         __slots__ = ("setting", "expires_s", "warn_s", "missing_host", "authorities", "id", "revoked", "issuer_ids", "expiring_authority", "parents", "intermediates", "fault", "reload_error")
         SETTING_FIELD_NUMBER: _ClassVar[int]
@@ -320,6 +320,7 @@ class ExamineResponse(_message.Message):
     STATE_SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     FOREIGN_KEYS_FIELD_NUMBER: _ClassVar[int]
+    CLONE_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     node: str
     leader: str
@@ -329,7 +330,8 @@ class ExamineResponse(_message.Message):
     state_size_bytes_max: int
     quotas: _containers.RepeatedCompositeFieldContainer[ExamineResponse.QuotaUse]
     foreign_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ForeignKeys]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ...) -> None: ...
+    clone: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ..., clone: bool = ...) -> None: ...
 
 class MemberListRequest(_message.Message):
     __slots__ = ("linearizable", "lag")

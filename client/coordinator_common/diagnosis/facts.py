@@ -150,3 +150,4 @@ class Examination(Struct, kw_only=True):
     state_size_bytes_max: int = 0
     quotas: tuple[QuotaUse, ...] = ()
     foreign_keys: tuple[ForeignKeys, ...] = ()
+    clone: bool = False

@@ -13,6 +13,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from coordinator_common.diagnosis import authorities, memory
+from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import Certificate, Examination, ExaminedMember, Vitals
 from coordinator_common.diagnosis.recovery import compare_copies
 from coordinator_common.diagnosis.troubles import SYNC_S_MAX, TROUBLES
@@ -654,9 +655,14 @@ def _by_value(values: Mapping[str, str]) -> str:
     return "; ".join(f"{value} on {_listed(names[value])}" for value in sorted(names))
 
 
+def _clone(case: _Case) -> _Found:
+    if case.cluster.clone:
+        yield "warning", "", f"This cluster {HELD}.", RELEASE
+
+
 def _backups(case: _Case) -> _Found:
     for each, vitals in case.running:
-        if (backups := vitals.backups) is None:
+        if (backups := vitals.backups) is None or case.cluster.clone:
             continue
         now_s = vitals.time_s
         if each.clock_offset_s is not None:
@@ -817,6 +823,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "certificates": _certificates,
     "authorities": _authorities,
     "settings": _settings,
+    "clone": _clone,
     "backups": _backups,
     "addresses": _addresses,
     "expiry": _expiry,

@@ -61,6 +61,7 @@ RESERVED = {
     b"/services/consul-nodes/instances/": Kind.OWNED,
     b"/system/agents/": Kind.DATA,
     b"/system/checks/": Kind.RECORD,
+    b"/system/clone": Kind.RECORD,
     b"/system/config/faults/": Kind.RECORD,
     b"/system/config/programs/": Kind.RECORD,
     b"/system/config/refreshes/": Kind.RECORD,

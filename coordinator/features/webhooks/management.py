@@ -33,6 +33,7 @@ from coordinator.features.webhooks.sender import Sender
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.http_framework.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
+from coordinator.node.serving.clone import is_clone
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.feed import compacted
 from coordinator.plugins.interface import Host
@@ -51,6 +52,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, RangeResult, TxnResult
 from coordinator_common.check_definitions import InvalidCheck
+from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10
@@ -163,6 +165,9 @@ class WebhookManager:
         await _read(client)
         webhook = self._find(client, id)
         self._require_networks()
+        if is_clone(self._node.state):
+            message = f"this cluster {HELD}. {RELEASE}"
+            raise RequestError(Status.FAILED_PRECONDITION, "WEBHOOKS_OFF", message)
         if id in self._testing:
             raise _busy("the webhook is being tested")
         timeout_s = self._settings.webhook_request_ms / 1000

@@ -18,6 +18,7 @@ from coordinator.node.messages import (
     SkippedKey,
     Vitals,
 )
+from coordinator.node.serving.clone import is_clone
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
 from coordinator_common.diagnosis import facts
@@ -107,4 +108,5 @@ async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examin
         ),
         state_size_bytes=node.state.size_bytes,
         state_size_bytes_max=node.limits.state_size_bytes_max,
+        clone=is_clone(node.state),
     )

@@ -51,6 +51,12 @@ REVISION_BUMP = click.option(
     "earlier revisions. If you give 10^14 or more, the leader raises the revision to the microseconds since "
     "1970, a number with 16 digits.",
 )
+CLONE = click.option(
+    "--clone",
+    is_flag=True,
+    help="Restore a copy of a cluster that still runs, as for staging. The copy runs no webhooks, Spring refreshes, "
+    "health checks or scheduled backups until you delete the key /system/clone. Give this option on all nodes.",
+)
 
 
 @click.command("force-new-cluster")
@@ -99,7 +105,10 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
     "token on all nodes.  [default: coordinator]",
 )
 @REVISION_BUMP
-def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags: Any) -> None:
+@CLONE
+def restore_command(
+    snapshot: str, file: str | None, bump_revision: int, clone: bool, **flags: Any
+) -> None:
     """Creates the data folder of one node of a new cluster from a snapshot FILE.
 
     Run this command for every node of the cluster, with the same FILE, --cluster, --cluster-token and --bump-revision;
@@ -123,7 +132,12 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     warn_of_newer_data(Path(snapshot), settings)
     try:
         reborn = new_cluster.restore_as(
-            settings, Path(snapshot), bump_revision, Path(settings.data_dir), chosen=chosen
+            settings,
+            Path(snapshot),
+            bump_revision,
+            Path(settings.data_dir),
+            chosen=chosen,
+            clone=clone,
         )
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator restore", snapshot)) from None
@@ -147,7 +161,9 @@ def given_command(name: str, argument: str) -> str:
     for each in context.command.params:
         given = context.get_parameter_source(each.name or "") is ParameterSource.COMMANDLINE
         if given and isinstance(each, click.Option):
-            words += each.opts[0], str(context.params[each.name or ""])
+            words.append(each.opts[0])
+            if not each.is_flag:
+                words.append(str(context.params[each.name or ""]))
     return f"{name} {shlex.join(words)}"
 
 

@@ -27,6 +27,7 @@ from coordinator.consensus.journal import NO_OP
 from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.snapshots import Description
 from coordinator.errors import ConfigError, DamageError
+from coordinator.node.serving.clone import MARK, is_clone
 from coordinator.settings.core import Member, Settings
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import as_new_cluster
@@ -38,6 +39,7 @@ from coordinator.tools.recovery.cluster_setting import (
     member_data,
 )
 from coordinator.tools.recovery.owner import open_for_owner
+from coordinator.tools.recovery.receivers import receivers
 from coordinator.tools.recovery.stored_state import (
     MemberData,
     SnapshotFile,
@@ -67,6 +69,10 @@ class NewClusterMember:
     members: tuple[Peer, ...]
     members_before: tuple[Peer, ...]
     """The last members of the old cluster."""
+    receivers: tuple[str, ...] = ()
+    """Describes the programs that the state tells the nodes to call."""
+    clone: bool = False
+    """Whether these calls wait for an operator."""
 
 
 def restore(
@@ -77,6 +83,7 @@ def restore(
     *,
     token: str,
     revision_bump: int = REVISION_BUMP_DEFAULT,
+    clone: bool = False,
     revoked: Mapping[str, str] | None = None,
     disk: Disk | None = None,
 ) -> NewClusterMember:
@@ -98,6 +105,9 @@ def restore(
             )
         machine = source.load()
         seed = _derived(_checksum(source), token, str(revision_bump), *_names(cluster))
+        if clone:
+            # A member that was restored without the option has another state, so it must not join this cluster.
+            seed = _derived("clone", str(seed))
         peers = tuple(
             Peer(_derived("member", str(seed), m.name), m.name, m.peer_address) for m in cluster
         )
@@ -112,7 +122,9 @@ def restore(
         if revoked:
             replace_file(folder.disk, REVOKED_FILE, msgspec.json.encode(revoked))
         before = source.snapshot.description.member_set
-        return _write_folder(folder, identity, description, term, machine, revision_bump, before)
+        return _write_folder(
+            folder, identity, description, term, machine, revision_bump, before, clone=clone
+        )
     except OSError as error:
         raise unusable(data_dir, error) from error
     finally:
@@ -120,7 +132,13 @@ def restore(
 
 
 def restore_as(
-    settings: Settings, file: Path, revision_bump: int, data_dir: Path, *, chosen: bool = False
+    settings: Settings,
+    file: Path,
+    revision_bump: int,
+    data_dir: Path,
+    *,
+    chosen: bool = False,
+    clone: bool = False,
 ) -> NewClusterMember:
     """Like `restore`, for the member and cluster that the settings name.
 
@@ -138,6 +156,7 @@ def restore_as(
         settings.first_members,
         token=settings.cluster_token,
         revision_bump=revision_bump,
+        clone=clone,
         revoked=read_remembered(Path(settings.data_dir)),
     )
     return replace(member, members_before=last.peers)
@@ -233,6 +252,8 @@ def _write_folder(
     machine: StateMachine,
     revision_bump: int,
     before: MemberSet,
+    *,
+    clone: bool = False,
 ) -> NewClusterMember:
     try:
         revision = bumped(machine.revision, revision_bump)
@@ -248,8 +269,10 @@ def _write_folder(
         session_count=machine.session_count,
         members=identity.member_set.peers,
         members_before=before.peers,
+        receivers=tuple(receivers(machine)),
+        clone=clone or is_clone(machine),
     )
-    slices = as_new_cluster(machine, revision_bump)
+    slices = as_new_cluster(machine, revision_bump, MARK if clone else None)
     replace_content(folder.disk, identity, description, slices, term=term, opening=NO_OP)
     return result
 

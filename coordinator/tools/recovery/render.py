@@ -18,6 +18,7 @@ from coordinator.tools.recovery.inspection import (
 from coordinator.tools.recovery.new_cluster import NewClusterMember
 from coordinator.tools.recovery.plan import Plan
 from coordinator.tools.recovery.salvage import Salvaged
+from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.sizes import size_text
 
 _ORIGINS = {
@@ -101,6 +102,17 @@ def new_cluster_lines(member: NewClusterMember, data_dir: str) -> Iterator[str]:
     yield from warnings(member)
     for peer in member.members:
         yield f"member    {peer.name} at {peer.address}"
+    yield from receiver_lines(member)
+
+
+def receiver_lines(member: NewClusterMember) -> Iterator[str]:
+    """Yields the lines that say whom the new cluster will call."""
+    for each in member.receivers:
+        yield f"{'held' if member.clone else 'calls':10}{each}"
+    if member.clone:
+        yield f"the new cluster {HELD}. {RELEASE}"
+    elif member.receivers:
+        yield "if the original cluster still runs, restore with --clone instead, which holds these calls back"
 
 
 def warnings(member: NewClusterMember) -> Iterator[str]:

@@ -15,7 +15,7 @@ from coordinator.server import logs
 from coordinator.settings.core import parse_cluster
 from coordinator.tools.certs.folder import ADMIN
 from coordinator.tools.recovery.cluster_setting import StaleSetting
-from coordinator.tools.recovery.command import REVISION_BUMP, echo_lines, given_command
+from coordinator.tools.recovery.command import CLONE, REVISION_BUMP, echo_lines, given_command
 from coordinator.tools.setup.folders import installation, machines_of, write_folders
 from coordinator.tools.setup.membership import Setup
 from coordinator.tools.setup.systemd import Service, read_archive, read_folder
@@ -184,7 +184,8 @@ def switch(environment: str | None, allow_outage: bool) -> None:
     "option is required if that setting lists an outdated set of members.  [default: the members in that setting]",
 )
 @REVISION_BUMP
-def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
+@CLONE
+def restore(snapshot: str, cluster: str | None, bump_revision: int, clone: bool) -> None:
     """Restarts the installed node with the data of a snapshot FILE. If FILE is `-`, standard input is read.
 
     Run this command on every machine, with the same FILE; the nodes then form a new cluster. The earlier data folder is
@@ -193,7 +194,9 @@ def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
     source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
     try:
         echo_lines(
-            Service().restore(source, bump_revision, parse_cluster("--cluster", cluster or ""))
+            Service().restore(
+                source, bump_revision, parse_cluster("--cluster", cluster or ""), clone=clone
+            )
         )
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator systemd restore", snapshot)) from None

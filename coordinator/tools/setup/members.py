@@ -109,8 +109,8 @@ class Members:
             each.voter and each.id != present_id and not each.client_address for each in found
         ):
             raise ConfigError(
-                "another node was restored from another file, or with another --cluster or --bump-revision, so the "
-                "two would not form a cluster: use the same here. If that one was wrong, stop its node first"
+                "another node was restored from another file, or with another --cluster, --clone or --bump-revision, "
+                "so the two would not form a cluster: use the same here. If that one was wrong, stop its node first"
             )
 
     def check_removed(self) -> None:

@@ -26,7 +26,7 @@ from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Member, Settings
 from coordinator.tools.recovery.command import warn_of_newer_data
 from coordinator.tools.recovery.new_cluster import check_revisions_grow, cluster_key_in, restore_as
-from coordinator.tools.recovery.render import warnings
+from coordinator.tools.recovery.render import receiver_lines, warnings
 from coordinator.tools.recovery.stored_state import format_in
 from coordinator.tools.setup import checks, programs
 from coordinator.tools.setup.change import UNIT, Change, before_start, changing, command_of
@@ -262,7 +262,12 @@ class Service:
                 )
 
     def restore(
-        self, snapshot: Path | BinaryIO, revision_bump: int, cluster: tuple[Member, ...] = ()
+        self,
+        snapshot: Path | BinaryIO,
+        revision_bump: int,
+        cluster: tuple[Member, ...] = (),
+        *,
+        clone: bool = False,
     ) -> list[str]:
         """Restarts the node as a member of a new cluster from a snapshot.
 
@@ -294,7 +299,9 @@ class Service:
                 snapshot = received
             warn_of_newer_data(snapshot, settings)
             # The node keeps running until the snapshot has been verified.
-            member = restore_as(settings, snapshot, revision_bump, restored, chosen=bool(cluster))
+            member = restore_as(
+                settings, snapshot, revision_bump, restored, chosen=bool(cluster), clone=clone
+            )
             stack.close()
             # Refuse to repeat a restore: the node would return as the same member, but without its votes and the
             # entries that it has acknowledged.
@@ -309,7 +316,7 @@ class Service:
             Members(settings).check_restored_alike(present.member_id if present else None, new_id)
             self._apply(change, restart=True, in_cluster=False)
         lines.append(f"{settings.name} is restored from revision {member.revision_before} and runs")
-        lines += warnings(member)
+        lines += *warnings(member), *receiver_lines(member)
         if len(member.members) > 1 and own:
             lines.append(
                 "restore the other machines from this same file; their own backups differ from it"

@@ -76,7 +76,7 @@ async def test_a_request_that_is_too_large_is_cut(tmp_path, target, how, togethe
     async with open_stage(tmp_path, webhook_request_ms=1_000) as stage:
         accepted = limit(target, 10_000, how)
         await stage.create(target, **{"from": await write(stage, together=together)})
-        await until(lambda: len(accepted) >= len(KEYS))
+        await until(lambda: len(accepted) >= len(KEYS), 30)
         assert [change["key"] for change in accepted] == KEYS
         assert "truncated" not in str(accepted)
         assert ("partial" in str(target.bodies)) == together

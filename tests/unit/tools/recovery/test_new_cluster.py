@@ -11,6 +11,7 @@ import pytest
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import MemberFolder, read_identity
 from coordinator.errors import ConfigError, DamageError
+from coordinator.node.serving.clone import is_clone
 from coordinator.settings.core import Member
 from coordinator.state.commands import LeaderElected, encode_bundle, encode_proposal
 from coordinator.state.machine import StateMachine
@@ -251,3 +252,16 @@ def test_what_root_creates_belongs_to_the_owner_of_the_folder(file: Path, tmp_pa
     assert {(p.stat().st_uid, p.stat().st_gid) for p in survivor.parent.rglob("*")} == {
         (4242, 4243)
     }
+
+
+@pytest.mark.parametrize("bump", [1, BUMP])
+def test_members_of_a_clone_agree_and_exclude_a_plainly_restored_one(file, tmp_path, bump):
+    one, two, plain = (
+        restore(file, tmp_path / n, n, CLUSTER, token="t", revision_bump=bump, clone=n != "m3")
+        for n in ("m1", "m2", "m3")
+    )
+    assert one.cluster_key == two.cluster_key != plain.cluster_key
+    states = [contents_of(tmp_path / each.name)[1] for each in CLUSTER]
+    assert [is_clone(each) for each in states] == [True, True, False]
+    assert states[0].digest() == states[1].digest() and states[0].revision >= plain.revision
+    assert inspect(tmp_path / "m1").ok and force_new_cluster(tmp_path / "m1").clone

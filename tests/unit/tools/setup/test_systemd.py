@@ -382,3 +382,9 @@ def test_the_last_member_no_longer_rejoins(machine):
     machine.edit(",n2=127.0.0.2:2380,n3=127.0.0.3:2380", "")
     assert machine.install() == ["n1 runs"]
     assert not any(file.name == "rejoin.conf" for file in machine.files())
+
+
+@pytest.mark.ci
+def test_a_node_is_restored_as_a_clone(machine):
+    lines = machine.service.restore(backup_of_four(machine), 1, parse_cluster("", FOUR), clone=True)
+    assert "is a clone" in lines[-1]
