@@ -9,6 +9,7 @@ import math
 import random
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
 from urllib.parse import quote
 
 import msgspec
@@ -84,6 +85,11 @@ class Running:
         self.pace = NotePace()
         self.expires_at = math.inf
         """The deadline of the result, on the loop's clock. Only TTL results and restored results expire."""
+        self.startup = StartupProbes()
+        self.wake = asyncio.Event()
+        """Makes the next run begin at once."""
+        self.remove: Callable[[], None] | None = None
+        """Removes the service. It is set while the check has been critical for too long."""
         self.task: asyncio.Task[None] | None = None
         self.expiry: asyncio.TimerHandle | None = None
         self.removal: asyncio.TimerHandle | None = None
@@ -122,7 +128,7 @@ class Checks:
         """`changed` is called when a published result has changed.
 
         `overdue` is called when a check has been critical for so long that its service should be deregistered. It gets
-        the service's id and a function. That function returns True if the check has since recovered or been replaced.
+        the service's id and a function. That function returns True if the check has since recovered or been registered.
         """
         self._node, self._address = node, address
         self._follow = follow
@@ -188,7 +194,7 @@ class Checks:
 
     def update(self, registry: Registry) -> None:
         """Starts the registry's new and changed checks, and stops the checks that it no longer has."""
-        self._registry = registry
+        before, self._registry = self._registry, registry
         for id in self.running.keys() - registry.checks.keys():
             self.running.pop(id).stop()
         for id, check in registry.checks.items():
@@ -197,6 +203,11 @@ class Checks:
                 if old is not None:
                     old.stop()
                 self._start(new)
+            elif new.removal is not None and registry.registers_anew(check, before):
+                self._plan_removal(new)
+                if new.type != SCRIPT:
+                    new.startup.begin(self._loop.time())
+                    new.wake.set()
         self._aliases = [r for r in self.running.values() if r.type == ALIAS and r.task is None]
         self._mirror()
 
@@ -204,8 +215,10 @@ class Checks:
         self.running[running.check.id] = running
         self._plan_removal(running)
         self._plan_expiry(running, running.expires_at)
-        if running.type == TTL:
-            return
+        if running.type != TTL:
+            self._start_task(running)
+
+    def _start_task(self, running: Running) -> None:
         if running.type != ALIAS:
             running.task = self._loop.create_task(self._repeat(running))
         elif running.check.definition.alias_node.lower() not in ("", self._node.lower()):
@@ -224,6 +237,8 @@ class Checks:
         """Records a fresh result, from a run of the check or from the program that reports to a TTL check."""
         self._plan_expiry(running, math.inf)
         self._set(running, result)
+        if running.type == ALIAS and running.remove is not None:
+            running.remove()
 
     def _plan_expiry(self, running: Running, deadline: float) -> None:
         """Lets the result expire at `deadline`, or after the check's TTL if that is sooner."""
@@ -248,11 +263,21 @@ class Checks:
         after_s, service = running.plan.deregister_s, running.check.service_id
         if running.removal is not None:
             running.removal.cancel()
+        running.removal = running.remove = None
         if running.result.status == "critical" and after_s and service:
-            timer: asyncio.TimerHandle = self._loop.call_later(
-                after_s, lambda: self._overdue(service, timer.cancelled)
-            )
-            running.removal = timer
+            running.removal = self._loop.call_later(after_s, self._confirm_failure, running)
+
+    def _confirm_failure(self, running: Running) -> None:
+        """Asks for a fresh result of a check that has been critical for too long. A failure removes the service."""
+        assert running.removal is not None
+        running.remove = partial(self._overdue, running.check.service_id, running.removal.cancelled)
+        if running.task is None:
+            running.remove()  # The result of a TTL check or of a local alias is always up to date.
+        elif running.type == ALIAS:
+            running.task.cancel()
+            self._start_task(running)
+        else:
+            running.wake.set()
 
     def _set(self, running: Running, result: InstanceState) -> None:
         before, running.result = running.result, result
@@ -279,20 +304,28 @@ class Checks:
     async def _repeat(self, running: Running) -> None:
         # Checks normally get extra runs while their service starts. Script checks don't, because a script may be
         # expensive or have side effects.
-        probed = running.check.service_id != HOST and running.type != SCRIPT
-        startup = StartupProbes(self._loop.time()) if probed else StartupProbes()
+        startup = running.startup
+        if running.check.service_id != HOST and running.type != SCRIPT:
+            startup.begin(self._loop.time())
         await asyncio.sleep(random.uniform(0, FIRST_RUN_S))
         while True:
-            began = self._loop.time()
+            began, remove = self._loop.time(), running.remove
+            running.wake.clear()
             with contextlib.suppress(NotRun):
-                if result := verdict(await self._run(running), running.counter, startup):
+                outcome = await self._run(running)
+                if remove is not None and outcome.status == "critical":
+                    remove()
+                if result := verdict(outcome, running.counter, startup):
                     self.report(running, result)
                 elif not startup.planned:
                     # The check has run, but has not reached its success or failure threshold yet. Cancel the expiry of
                     # a restored result, so that it stays until a threshold is reached.
                     self._plan_expiry(running, math.inf)
             now = self._loop.time()
-            await asyncio.sleep(startup.plan(began, now, now + running.plan.interval_s) - now)
+            due = startup.plan(began, now, now + running.plan.interval_s)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due):
+                    await running.wake.wait()
 
     async def _run(self, running: Running) -> InstanceState:
         if running.type != SCRIPT:

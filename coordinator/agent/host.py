@@ -231,17 +231,20 @@ class AgentHost:
         self.changed = asyncio.Event()
 
     def _remove(self, id: str, is_called_off: Callable[[], bool]) -> None:
+        wanted = False
+
         def edit(registry: Registry) -> None:
+            nonlocal wanted
             # Check that the removal is still wanted. While it waited for the lock, the service may have recovered, or a
             # restarted program may have registered the same id.
-            if not is_called_off():
+            if wanted := not is_called_off():
                 registry.remove_service(id)
                 self.sync.failed.add(id)
 
         async def remove() -> None:
             try:
                 await self.change(edit)
-                if id not in self.registry.services:
+                if wanted:
                     log.info("removed a service whose check failed for too long", id=id)
             except ConsulError as error:
                 log.error("a failing service can't be removed", id=id, reason=error.message)

@@ -103,6 +103,15 @@ class Registry(msgspec.Struct):
         """Returns the checks of a service, or of the host."""
         return [check for check in self.checks.values() if check.service_id == id]
 
+    def registers_anew(self, check: LocalCheck, old: Registry) -> bool:
+        """Returns whether a check or its service was registered since `old`, even with an equal definition.
+
+        Each registration and reload creates new objects, whereas a copy of the registry shares them.
+        """
+        id = check.service_id
+        same_service = self.services.get(id) is old.services.get(id)
+        return not (same_service and check is old.checks.get(check.id))
+
     def subject_of(self, check: LocalCheck, host_address: str) -> tuple[object, ...]:
         """Returns values that identify the target of a check.
 

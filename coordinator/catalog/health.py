@@ -42,6 +42,20 @@ def keeps_result(old_kind: object, kind: object, *, new_run: bool) -> bool:
     return kind == TTL or (kind == old_kind and (kind == ALIAS or not new_run))
 
 
+def awaits_removal(
+    definitions: Mapping[str, Mapping[str, object]], states: Mapping[str, InstanceState]
+) -> bool:
+    """Returns whether one of an instance's checks is critical, and will remove the instance if it stays so.
+
+    A registration must then write the definition even if it is unchanged. That tells the node that runs the check to
+    start the time anew, and makes a removal fail that is already under way.
+    """
+    return any(
+        states[name].status == "critical" and check.get("deregister_critical_after_ms")
+        for name, check in definitions.items()
+    )
+
+
 def with_health(
     instance: Instance, own: InstanceState, results: Mapping[str, CheckResult]
 ) -> Instance:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import structlog
+
 from coordinator.catalog.health import is_lost
 from coordinator.catalog.instances import NODES, ROOT, SETTINGS, Instance
 from coordinator.catalog.interface import CheckedServices
@@ -18,6 +20,8 @@ from coordinator.settings.core import Settings
 
 RECOUNT_S = 1.0
 """How long the count of a service's lost instances is cached, unless another host is lost."""
+
+log = structlog.get_logger()
 
 
 class LostHosts:
@@ -45,6 +49,9 @@ class LostHosts:
             self._note_host(changed, now_s)
         elif self._lost_at and changed.service not in self._reviewed and _is_marked(changed):
             self._reviewed.add(changed.service)
+            log.warning(
+                "a service has lost most of its hosts; they are guarded", service=changed.service
+            )
             lost = (i for i in self._catalog.service(changed.service) if i.node in self._lost_at)
             return ((i.service, i.id) for i in lost if not _is_marked(i))
         return iter(())

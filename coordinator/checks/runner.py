@@ -23,10 +23,9 @@ from coordinator.checks import transactions
 from coordinator.checks.aliases import Aliases, mirror
 from coordinator.checks.lost_hosts import LostHosts
 from coordinator.checks.probes import NotRun, Prober
-from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
-from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
+from coordinator.checks.scheduled_check import TOLERANCE_S, ScheduledCheck, result_to_write
+from coordinator.checks.scheduling import ConcurrencyLimit, Schedule, SharedRate
 from coordinator.checks.settings import CheckSettings
-from coordinator.checks.startup import StartupProbes
 from coordinator.checks.verdicts import outcome_of, verdict
 from coordinator.errors import RequestError
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
@@ -42,21 +41,23 @@ from coordinator.work.steps import TimeSlicer
 STARTS_MAX = 32
 """The maximum number of health checks that are started in one iteration of the event loop."""
 
-TOLERANCE_S = 0.005
-"""A check may start this much before it is due, because the event loop's timers can fire slightly early."""
+UNRESPONSIVE_S = 0.5
+"""A target counts as unresponsive if its check took this long to fail; see `ConcurrencyLimit`."""
 
 FIRST_RUNS_PER_S = 200.0
 """The rate at which checks without a result get their first run, so that new checks do not all run at once."""
 
 STARTUP_PROBES_PER_S = 100.0
-"""The maximum rate of startup probes, which are the extra runs of a new instance's checks (see `startup.py`).
+"""The sustained rate of startup probes, which are the extra runs of a new instance's checks (see `startup.py`).
 
 The limit protects the node from overload when many new instances keep failing.
 """
 
 RETRY_S = 1.0
 WARNING_PERIOD_S = 10.0
-"""The least time between two warnings that checks can't be run."""
+"""The least time between two warnings of the same kind."""
+WAIT_WARNING_S = 10.0
+"""A warning is logged if a check begins this much later than it was due."""
 
 STOP_S = 0.5
 """How long a node that shuts down waits for its cancelled checks to end."""
@@ -97,8 +98,8 @@ class CheckRunner:
         self._schedule: Schedule[ScheduledCheck] = Schedule()
         self._timer: asyncio.TimerHandle | None = None
         self._next_first_run = 0.0
-        self._next_startup_probe = 0.0
-        self._next_warning = 0.0
+        self._startup_rate = SharedRate(STARTUP_PROBES_PER_S)
+        self._next_warning: dict[str, float] = {}
         self._slots: list[dict[InstanceId, None]] = [{} for _ in range(SLOTS)]
         """The instances with checks in each slot, including the slots of other nodes."""
         self._held: frozenset[int] = frozenset()
@@ -115,7 +116,7 @@ class CheckRunner:
         """The instances whose checks must be updated."""
         self._all_changed = True
         self._wake = asyncio.Event()
-        self._runs: set[asyncio.Task[None]] = set()
+        self._runs: set[asyncio.Task[object]] = set()
 
     def register(self, background: Background) -> None:
         """Registers the runner's background tasks. When they stop, this node releases its slots to other nodes."""
@@ -239,6 +240,8 @@ class CheckRunner:
                 if scheduled is not None:
                     self._forget(scheduled)
                 scheduled = checks[name] = self._new_check(instance, name, known, now)
+            elif scheduled.revision != instance.mod_revision:
+                self._note_registration(scheduled, instance, now)
             scheduled.had_result = scheduled.periodic and known is not None
             # An instance in maintenance is not removed, however long its checks fail.
             maintained = instance.state.status == MAINTENANCE
@@ -262,10 +265,19 @@ class CheckRunner:
             self._next_first_run += 1 / FIRST_RUNS_PER_S
         probed = scheduled.check is not None and scheduled.alias is None
         if probed and scheduled.counter.status != "passing":
-            scheduled.startup = StartupProbes(now - self._age_s(instance))
+            scheduled.startup.begin(now - self._age_s(instance))
             if trusted:
                 self._plan_startup_probe(scheduled, now)
         return scheduled
+
+    def _note_registration(self, scheduled: ScheduledCheck, instance: Instance, now: float) -> None:
+        """Gives a critical check its whole time and its startup probes again: the program may have restarted."""
+        scheduled.revision = instance.mod_revision
+        if scheduled.removal_due() is not None:
+            scheduled.critical_since = None
+            scheduled.startup.begin(now)
+            if not (scheduled.running or scheduled.startup.planned):
+                self._plan_startup_probe(scheduled, now)
 
     def _age_s(self, instance: Instance) -> float:
         """Returns the seconds since the instance was registered.
@@ -304,19 +316,14 @@ class CheckRunner:
     def _tick(self) -> None:
         now = self._loop.time()
         for scheduled in self._schedule.take(now + TOLERANCE_S, STARTS_MAX):
-            removal = scheduled.removal_due()
-            if removal is not None and removal <= now + TOLERANCE_S:
+            if scheduled.periodic:
+                scheduled.running, scheduled.due = True, now
+                self._concurrency.add(scheduled, scheduled.service, scheduled.unresponsive)
+            else:
                 # Schedule a retry in case this attempt fails. The delay also gives the catalog time to show the
                 # removal.
                 scheduled.removable_from = now + RETRY_S
-                self._spawn(self._remove(scheduled))
-            if (
-                scheduled.due is not None
-                and scheduled.due <= now + TOLERANCE_S
-                and not scheduled.running
-            ):
-                scheduled.running = True
-                self._concurrency.add(scheduled, scheduled.failed)
+                self._spawn(self._remove(scheduled, scheduled.revision))
             self._plan(scheduled)
         self._begin_runs()
         self._set_timer()
@@ -340,11 +347,12 @@ class CheckRunner:
         """Puts a startup probe before the regular run that was just planned, if the instance is still starting."""
         if scheduled.due is not None:
             now, startup = self._loop.time(), scheduled.startup
-            scheduled.due = startup.plan(began, now, scheduled.due, self._next_startup_probe)
+            earliest = self._startup_rate.earliest(scheduled.service, now)
+            scheduled.due = startup.plan(began, now, scheduled.due, earliest)
             if startup.planned:
-                self._next_startup_probe = scheduled.due + 1 / STARTUP_PROBES_PER_S
+                self._startup_rate.book(scheduled.service, scheduled.due)
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, object]) -> None:
         task = self._loop.create_task(work)
         self._runs.add(task)
         task.add_done_callback(self._runs.discard)
@@ -353,6 +361,8 @@ class CheckRunner:
 
     async def _run(self, scheduled: ScheduledCheck) -> None:
         began = self._loop.time()
+        if scheduled.due is not None and began > scheduled.due + WAIT_WARNING_S:
+            self._warn("health checks wait for checks_concurrent_max", service=scheduled.service)
         failure = self._exceeded_limit(scheduled) or scheduled.error or None
         try:
             if failure is None and scheduled.alias is not None:
@@ -360,7 +370,7 @@ class CheckRunner:
             elif failure is None and scheduled.check is not None:
                 failure = await self._prober.probe(scheduled.check)
         except NotRun as error:
-            self._warn(str(error))
+            self._warn("a health check could not be run; others may be affected", reason=str(error))
             self._plan_next(scheduled, began)
             return
         finally:
@@ -368,16 +378,19 @@ class CheckRunner:
             self._begin_runs()
         try:
             if not scheduled.dropped and self._assignment.confirmed():
-                scheduled.failed = failure is not None
-                await self._write_result(scheduled, failure)
+                failed = outcome_of(failure).status == "critical"
+                scheduled.unresponsive = failed and self._loop.time() >= began + UNRESPONSIVE_S
+                due = failed and scheduled.is_overdue(began)
+                if not (due and await self._remove(scheduled, scheduled.revision)):
+                    await self._write_result(scheduled, failure)
         finally:
             self._plan_next(scheduled, began)
 
-    def _warn(self, reason: str) -> None:
+    def _warn(self, event: str, **fields: str) -> None:
         now = self._loop.time()
-        if now >= self._next_warning:
-            self._next_warning = now + WARNING_PERIOD_S
-            log.warning("a health check could not be run; others may be affected", reason=reason)
+        if now >= self._next_warning.get(event, 0.0):
+            self._next_warning[event] = now + WARNING_PERIOD_S
+            log.warning(event, **fields)
 
     def _exceeded_limit(self, scheduled: ScheduledCheck) -> str | None:
         """Returns a failure message if the instance or cluster has too many checks to run this one, or else None."""
@@ -424,36 +437,37 @@ class CheckRunner:
                 new_status = known is None or known.state.status != status
                 scheduled.pace.record_write(now, new_status=new_status)
 
-    async def _remove(self, scheduled: ScheduledCheck) -> None:
-        """Removes an instance because one of its checks failed for too long."""
+    async def _remove(self, scheduled: ScheduledCheck, registered_revision: int) -> bool:
+        """Removes an instance whose check failed for too long, unless it registered again; returns whether it did."""
         instance = self._catalog.instance(*scheduled.pair)
         slot = slot_of(*scheduled.pair)
         revision = self._assignment.held.get(slot)
         known = self._catalog.result(*scheduled.pair, scheduled.name)
         if instance is None or revision is None or not self._assignment.confirmed():
-            return
+            return False
         # The removal was scheduled earlier; the catalog may show a newer state now.
-        if scheduled.dropped or not scheduled.matches(instance):
-            return
+        if scheduled.dropped or instance.mod_revision != registered_revision:
+            return False
         if instance.checks[scheduled.name].status != "critical" or self._exceeded_limit(scheduled):
-            return
+            return False
         if instance.state.status == MAINTENANCE:
-            return
+            return False
         kv = self._node.state.get(transactions.state_key(instance))
         if kv is not None and parse_state(kv.value).status == MAINTENANCE:
-            return
+            return False
         result_revision = 0 if known is None else known.mod_revision
         state_revision = 0 if kv is None else kv.mod_revision
         txn = transactions.remove_instance(
             instance, slot, revision, scheduled.name, result_revision, state_revision
         )
-        if await self._write(txn):
+        if removed := await self._write(txn):
             log.info(
                 "removed an instance whose check failed for too long",
                 service=scheduled.service,
                 id=scheduled.id,
                 check=scheduled.name,
             )
+        return removed
 
     async def _write(self, txn: Txn) -> bool:
         """Runs a transaction; returns whether it was applied. If not, the next run of the check tries again."""

@@ -23,6 +23,9 @@ SETTLED_FACTOR = 10
 Such checks are numerous, because each instance that an agent registers has one.
 """
 
+TOLERANCE_S = 0.005
+"""A check may start this much before it is due, because the event loop's timers can fire slightly early."""
+
 JITTER = 0.05
 """The share of the interval by which runs vary, so that checks that began together drift apart."""
 
@@ -33,22 +36,24 @@ class ScheduledCheck:
     __slots__ = (
         "again",
         "basis",
+        "began",
         "check",
         "counter",
         "critical_since",
         "dropped",
         "due",
         "error",
-        "failed",
         "had_result",
         "id",
         "name",
         "pace",
         "removable_from",
+        "revision",
         "running",
         "service",
         "settled",
         "startup",
+        "unresponsive",
     )
 
     def __init__(
@@ -57,6 +62,8 @@ class ScheduledCheck:
         """`known` is the check's stored result, if it has one."""
         self.service, self.id, self.name = instance.service, instance.id, name
         self.basis = _basis(instance, name)
+        self.revision = instance.mod_revision
+        """The revision of the instance's last registration."""
         self.check: Check | None = None
         self.error = ""
         """Why the definition is invalid, or an empty string if it is valid."""
@@ -82,8 +89,10 @@ class ScheduledCheck:
         """Whether the next run begins as soon as the current run has ended."""
         self.dropped = False
         """Whether this node no longer runs this check."""
-        self.failed = False
-        """Whether the last run failed."""
+        self.began = 0.0
+        """When the last run began."""
+        self.unresponsive = False
+        """Whether the last run failed, and took long to do so."""
         self.settled = False
         """Whether the check copies a machine's health and its stored result is `passing`; see `SETTLED_FACTOR`."""
         self.critical_since: float | None = None
@@ -127,20 +136,30 @@ class ScheduledCheck:
             self.critical_since = now
 
     def removal_due(self) -> float | None:
-        """Returns when the instance is to be removed because of this check, or None if no removal is pending."""
+        """Returns from when this check may remove the instance, or None if no removal is pending."""
         check = self.check
         if check is None or check.deregister_s is None or self.critical_since is None:
             return None
         return max(self.critical_since + check.deregister_s, self.removable_from)
 
     def next_due(self) -> float | None:
-        """Returns when the next run or the removal is due, or None if neither is pending."""
-        times = [
-            time
-            for time in (None if self.running else self.due, self.removal_due())
-            if time is not None
-        ]
-        return min(times, default=None)
+        """Returns when the next run or, for a TTL check, the removal is due; None if nothing is pending.
+
+        One extra run begins when the removal is due, because only a run that fails from then on removes the instance.
+        """
+        removal = self.removal_due()
+        if self.due is None:
+            return removal
+        if self.running:
+            return None
+        return (
+            self.due if removal is None or self.is_overdue(self.began) else min(self.due, removal)
+        )
+
+    def is_overdue(self, at: float) -> bool:
+        """Returns whether the check had been critical for too long at a given time."""
+        removal = self.removal_due()
+        return removal is not None and removal <= at + TOLERANCE_S
 
     def plan_first(self, now: float, latest: float, known: bool) -> None:
         """Schedules the first run at a random time within the check's interval.
@@ -160,7 +179,7 @@ class ScheduledCheck:
         """Schedules the next run after a run that began at `began`."""
         interval_s = self.check.interval_s if self.check is not None else RECHECK_S
         interval_s *= SETTLED_FACTOR if self.settled else 1
-        self.settled = False
+        self.settled, self.began = False, began
         pause_s = 0.0 if self.again else interval_s * random.uniform(1 - JITTER, 1 + JITTER)
         self.again, self.due = False, max(now, began + pause_s)
 

@@ -1,12 +1,15 @@
-"""Tracks when each health check of this node is due, and limits how many checks run at the same time."""
+"""Tracks when each health check of this node is due, and limits how many checks run at once and per second."""
 
 from __future__ import annotations
 
 import heapq
-from collections import deque
+from collections import Counter, OrderedDict, deque
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
+
+SHARE_FACTOR = 4
+"""A service gets no further place while it holds this many times the number of places that are free."""
 
 
 class Schedule(Generic[T]):
@@ -52,44 +55,90 @@ class Schedule(Generic[T]):
         return self._entries.get(entry[2]) == entry[1]
 
 
-class ConcurrencyLimit(Generic[T]):
-    """Limits how many items run at the same time. The others wait, in order of arrival.
+class _Places:
+    """Counts the places that each service holds."""
 
-    Items whose last run failed only start when no other item waits, and may use no more than half of the limit. A check
-    of an unresponsive target runs until its timeout, so such checks could otherwise hold up all others.
+    def __init__(self, count: int) -> None:
+        self.free = count
+        self._held: Counter[str] = Counter()
+
+    def admit(self, service: str) -> bool:
+        return self._held[service] < SHARE_FACTOR * self.free
+
+    def count(self, service: str, step: int) -> None:
+        self.free -= step
+        self._held[service] += step
+        if not self._held[service]:
+            del self._held[service]
+
+
+class ConcurrencyLimit(Generic[T]):
+    """Limits how many items run at the same time. Services take turns, and each leaves places free for the others.
+
+    A check of an unresponsive target holds its place until its timeout. Such items therefore start after all others,
+    and may use no more than half of the limit.
     """
 
     def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self._failed_max = max(1, limit // 2)
-        self._waiting: deque[T] = deque()
-        self._waiting_failed: deque[T] = deque()
-        self._running: dict[T, bool] = {}
-        self._running_failed = 0
+        every, half = _Places(limit), _Places(max(1, limit // 2))
+        self._places = {False: [every], True: [every, half]}
+        """The places that an item needs, by whether its target is unresponsive."""
+        self._waiting = {kind: OrderedDict[str, deque[T]]() for kind in self._places}
+        self._running: dict[T, tuple[str, bool]] = {}
 
     @property
     def running(self) -> int:
         """The number of running items."""
         return len(self._running)
 
-    def add(self, item: T, failed: bool) -> None:
-        """Adds an item that is to run. `failed` says whether its last run failed."""
-        (self._waiting_failed if failed else self._waiting).append(item)
+    def add(self, item: T, service: str, unresponsive: bool) -> None:
+        """Adds an item that is to run."""
+        self._waiting[unresponsive].setdefault(service, deque()).append(item)
 
     def start_next(self) -> T | None:
-        """Returns the next item, which now counts as running, or None if the limit is reached or no item waits."""
-        if len(self._running) >= self._limit:
-            return None
-        if self._waiting:
-            item, failed = self._waiting.popleft(), False
-        elif self._waiting_failed and self._running_failed < self._failed_max:
-            item, failed = self._waiting_failed.popleft(), True
-        else:
-            return None
-        self._running[item] = failed
-        self._running_failed += failed
-        return item
+        """Returns the next item, which now counts as running, or None if no item may start."""
+        for unresponsive, waiting in self._waiting.items():
+            needed = self._places[unresponsive]
+            for service in waiting if all(places.free for places in needed) else ():
+                if all(places.admit(service) for places in needed):
+                    queue = waiting.pop(service)
+                    item = queue.popleft()
+                    if queue:
+                        waiting[service] = queue
+                    self._running[item] = service, unresponsive
+                    for places in needed:
+                        places.count(service, 1)
+                    return item
+        return None
 
     def done(self, item: T) -> None:
         """Records that an item has finished running."""
-        self._running_failed -= self._running.pop(item)
+        service, unresponsive = self._running.pop(item)
+        for places in self._places[unresponsive]:
+            places.count(service, -1)
+
+
+class SharedRate:
+    """Spaces out runs. Half of the rate goes to whoever asks first, and half to the services in equal parts."""
+
+    def __init__(self, per_s: float) -> None:
+        self._gap_s = 2 / per_s
+        self._next_common = 0.0
+        self._next_own: dict[str, float] = {}
+        self._expiries: Schedule[str] = Schedule()
+
+    def earliest(self, service: str, now: float) -> float:
+        """Returns the earliest time that a service can book."""
+        for idle in self._expiries.take(now, len(self._expiries)):
+            del self._next_own[idle]
+        first = now + self._gap_s * len(self._next_own)
+        return min(self._next_common, self._next_own.get(service, first))
+
+    def book(self, service: str, due: float) -> None:
+        """Records a run that is planned for `due`, which is not before `earliest`."""
+        if due >= self._next_common:
+            self._next_common = due + self._gap_s
+        else:
+            services = len(self._next_own) + (service not in self._next_own)
+            self._next_own[service] = due + self._gap_s * services
+            self._expiries.put(service, self._next_own[service])

@@ -27,6 +27,10 @@ class StartupProbes:
         self._ends_at = registered_at + STARTUP_S_MAX
         self._regular_due: float | None = None
 
+    def begin(self, registered_at: float) -> None:
+        """Starts the period of the startup probes anew."""
+        self._ends_at = registered_at + STARTUP_S_MAX
+
     @property
     def planned(self) -> bool:
         """Whether the run that was planned last is a startup probe."""

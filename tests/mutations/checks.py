@@ -111,8 +111,15 @@ MUTATIONS: list[Mutation] = [
     of_services(
         "slow-targets-do-not-delay-others",
         "checks/scheduling",
-        "self._running_failed < self._failed_max",
-        "True",
+        "True: [every, half]",
+        "True: [every]",
         "scheduling",
+    ),
+    of_services(
+        "only-a-fresh-failure-removes-an-instance",
+        "checks/runner",
+        "scheduled.is_overdue(began)",
+        "scheduled.is_overdue(self._loop.time())",
+        "removal",
     ),
 ]

@@ -20,6 +20,7 @@ from typing import NamedTuple
 import msgspec
 
 from coordinator.catalog.encoding import checks_prefix, encode_state, state_kept
+from coordinator.catalog.health import awaits_removal
 from coordinator.catalog.instances import parse_state
 from coordinator.catalog.reading import past
 from coordinator.catalog.writing import registration, writes
@@ -37,6 +38,7 @@ from coordinator.state.commands import Put, Selector, Txn
 from coordinator.state.model import Cause, KeyValue, Session, author_and_time, is_system
 from coordinator.state.results import Failure
 from coordinator_common import runs
+from coordinator_common.service_reader import check_states, parse_result
 
 TTL_MS = 10_000
 """The TTL of the session if the request sets none."""
@@ -113,6 +115,8 @@ class HeldInstance:
         If several runs use the same id, the run with the highest rank is listed (`runs.rank_of`).
         """
         self._begun = False
+        self._opened_revision = 0
+        """The cluster's revision when `open` was last called."""
         self._listing: Listing | None = None
         """The `Listing` that `settle` found last; None if `settle` has not run yet under the present session."""
 
@@ -120,6 +124,7 @@ class HeldInstance:
         """Finds the session of this run, or opens it."""
         node, deadline = self._node, self._node.timing.deadline()
         await node.read(local=False, min_revision=0, deadline=deadline)
+        self._opened_revision = node.state.revision
         if self._listing is not Listing.REMOVED:
             self._listing = None
         found = node.state.get(self.keys[0])
@@ -194,12 +199,21 @@ class HeldInstance:
         Returns REGISTERED if that definition can stay, and None if this call has to overwrite it with its own.
         """
         self._rank, value = runs.rank_of(own), runs.without_rank(own.value)
-        if not self._begun and value != self._definition:
+        if not self._begun and (value != self._definition or self._needs_new_time(own)):
             return None
         if author_and_time(own.stamp)[0] == self._node.user:
             # A later call of the same run may have updated the definition, so this call adopts the stored value.
             self._definition = value
         return Listing.REGISTERED
+
+    def _needs_new_time(self, own: KeyValue) -> bool:
+        """Returns whether the program may have restarted since `own` was written, and a check is about to remove it."""
+        if self._run_is_named or own.mod_revision > self._opened_revision:
+            return False
+        checks = runs.checks_of(self._definition)
+        stored = {name: self._system.state.get(self._results + name.encode()) for name in checks}
+        results = {name: parse_result(kv) for name, kv in stored.items() if kv is not None}
+        return awaits_removal(checks, check_states(checks, own, results))
 
     def _recall(self) -> runs.Memory | None:
         """Returns the facts about this run in the history of its keys; None if history has none.

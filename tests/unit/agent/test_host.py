@@ -288,6 +288,8 @@ async def test_a_host_that_stays_dead_is_removed(tmp_path, monkeypatch):
         agent.write("web", service=WEB)
         async with agent.running():
             await until(shows(consul, PASSING))
+        with capture_logs() as lines:
+            await until(lambda: any(line["event"].startswith("removed a host") for line in lines))
         await until(lambda: not consul.hosted.catalog.services())
 
 

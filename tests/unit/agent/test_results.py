@@ -239,6 +239,42 @@ async def test_a_removal_that_waits_spares_a_service_that_recovers(agent, monkey
         assert await status(agent) == "passing"
 
 
+@pytest.mark.parametrize("again", ["service", "service without checks", "check", "another service"])
+async def test_only_a_registration_postpones_a_removal(agent, api, consul, monkeypatch, again):
+    monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
+    check = {"CheckID": "c", "Name": "c", "TTL": "1h", "DeregisterCriticalServiceAfter": "3s"}
+
+    async def is_listed_after(seconds):
+        for _ in range(seconds * 5):
+            freeze(0.19)
+            await idle(0.01)
+        return bool(consul.hosted.catalog.service("web"))
+
+    async with agent.running():
+        await register(api, check)
+        assert await is_listed_after(2)
+        if again == "check":
+            await api.put("agent/check/register", check | {"ServiceID": "web"})
+        elif again == "another service":
+            await register(api, None, Name="other")
+            await api.put("agent/check/fail/c")
+            await agent.host.reload()
+            await consul.put("catalog/deregister", {"Node": "db1", "CheckID": "c"})
+        else:
+            await register(api, check if again == "service" else None)
+        assert await is_listed_after(2) == (again != "another service")
+        assert not await is_listed_after(2)
+
+
+async def test_an_equal_registration_of_a_healthy_service_writes_nothing(consul):
+    check, found = {"TTL": "1h", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"}, set()
+    for _ in range(2):
+        await register(consul, check)
+        await listed(consul, "passing")
+        found.add(consul.hosted.catalog.revision_of("web"))
+    assert len(found) == 1
+
+
 async def test_an_agent_removes_a_failing_service_during_its_maintenance(agent, consul):
     async with agent.running():
         await register(agent, {"TTL": "1h", "DeregisterCriticalServiceAfter": "1m"})

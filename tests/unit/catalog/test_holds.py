@@ -714,3 +714,16 @@ async def test_without_history_the_definition_tells_whose_drain_the_guard_kept(
     await stage.call(id="b")
     await stage.node.propose(Compact(stage.node.state.revision), soon())
     assert (await stage.call(2, run, port=port)).told[0].status == status
+
+
+@pytest.mark.parametrize(
+    ("run", "status", "written"),
+    [("", "critical", True), ("", "passing", False), ("one", "critical", False)],
+)
+async def test_a_possible_restart_postpones_the_removal_by_a_check(stage, run, status, written):
+    checks = {"c": {"kind": "tcp", "initial": status, "deregister_critical_after_ms": 60_000}}
+    await stage.call(1, run, checks=checks)
+    revision = stage.node.state.get(KEY).mod_revision
+    await stage.call(2, run, checks=checks)
+    await idle(1)
+    assert stage.node.state.get(KEY).mod_revision == revision + written

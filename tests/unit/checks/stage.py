@@ -115,6 +115,12 @@ class Stage:
         state = Put(f"/services/pay/state/{id}".encode(), b'{"state":"passing"}', SESSION)
         await self.propose(Put(key, json.dumps(definition).encode(), SESSION), state)
 
+    async def store(self, service: str, id: str, **checks: dict[str, Any]) -> None:
+        """Registers an instance without a session, on the machine that is named like its id."""
+        definition = {"address": "127.0.0.1", "port": 1, "node": id, "checks": checks}
+        key = f"/services/{service}/instances/{id}".encode()
+        await self.propose(Put(key, json.dumps(definition).encode()))
+
     def instance(self, id: str) -> Instance | None:
         return self.members[0].catalog.instance("pay", id)
 

@@ -171,7 +171,7 @@ async def test_instances_in_maintenance_are_not_removed() -> None:
         await on.wait(lambda: loop.time() > began + 0.4)
         assert on.status("i") == "maintenance"
         scheduled = on.members[0].runner._scheduled["pay", "i"]["tcp"]
-        await on.members[0].runner._remove(scheduled)
+        await on.members[0].runner._remove(scheduled, scheduled.revision)
         assert on.status("i") == "maintenance"
         await on.propose(Put(state, b'{"state": "passing"}', SESSION))
         await on.wait_status("i", None)
@@ -185,7 +185,7 @@ async def test_maintenance_cancels_a_removal_in_progress() -> None:
         runner = on.members[0].runner
         scheduled = runner._scheduled["pay", "i"]["tcp"]
         word = Put(b"/services/pay/state/i", b'{"state": "maintenance"}', SESSION)
-        await asyncio.gather(on.propose(word), runner._remove(scheduled))
+        await asyncio.gather(on.propose(word), runner._remove(scheduled, scheduled.revision))
         await on.bus.settle()
         await on.wait(lambda: on.status("i") != "critical")
         assert on.status("i") == "maintenance"
@@ -198,14 +198,14 @@ async def test_no_removal_unless_the_check_is_critical_for_clients() -> None:
         runner = on.members[0].runner
         scheduled = runner._scheduled["pay", "i"]["tcp"]
         # The removal became due a moment ago, and the runner has not processed the change yet.
-        await runner._remove(scheduled)
+        await runner._remove(scheduled, scheduled.revision)
         await on.bus.settle()
         assert on.status("i") == "passing"
         await aim.shut()
         await on.wait_status("i", "critical")
         await on.register("i", aim.port + 1, tcp=TCP | {"initial": "critical"})
         await on.wait(lambda: (i := on.instance("i")) is not None and i.port == aim.port + 1)
-        await runner._remove(scheduled)
+        await runner._remove(scheduled, scheduled.revision)
         await on.bus.settle()
         assert on.status("i") == "critical"
 
@@ -217,7 +217,8 @@ async def test_limits_do_not_cause_removals() -> None:
         await on.register("j", aim.port, a=TCP | {"deregister_critical_after_ms": 1})
         await on.wait_status("j", "critical")
         runner = on.members[0].runner
-        await runner._remove(runner._scheduled["pay", "j"]["a"])
+        scheduled = runner._scheduled["pay", "j"]["a"]
+        await runner._remove(scheduled, scheduled.revision)
         await on.bus.settle()
         assert on.status("j") == "critical"
 
@@ -228,7 +229,7 @@ async def test_a_run_of_an_outdated_check_does_not_count() -> None:
         await on.wait_status("i", "passing")
         runner = on.members[0].runner
         scheduled = runner._scheduled["pay", "i"]["tcp"]
-        runner._concurrency.add(scheduled, False)
+        runner._concurrency.add(scheduled, "pay", False)
         assert runner._concurrency.start_next() is scheduled
         await on.propose(DeleteRange(Selector(b"/services/pay/instances/i")))
         await on.wait(lambda: scheduled.dropped)

@@ -78,8 +78,11 @@ def test_the_removal_is_due_after_it_was_critical_for_long_enough() -> None:
     assert found.removal_due() == 105.0
     found.due = 104.0
     assert found.next_due() == 104.0
-    found.running = True
+    found.due = 110.0
     assert found.next_due() == 105.0
+    found.began = 105.0
+    assert found.next_due() == 110.0
+    found.running = True
     found.removable_from = 106.0
     assert found.removal_due() == 106.0
     found.note_status("passing", 107.0)

@@ -26,7 +26,7 @@ from coordinator.catalog.encoding import (
     is_successor,
     state_key,
 )
-from coordinator.catalog.health import ALIAS, TTL, keeps_result
+from coordinator.catalog.health import ALIAS, TTL, awaits_removal, keeps_result
 from coordinator.catalog.instances import NODES, Instance, InstanceState, portable_id
 from coordinator.catalog.instances import portable_service as portable
 from coordinator.catalog.writing import instance_sessions, registration, writes
@@ -87,8 +87,8 @@ class Draft:
         self.removed = False
         self.cause = Cause.DEREGISTERED
         """The reason for the removal, if `removed` is set."""
-        self.taken_over = False
-        """Whether to write the definition even if it is unchanged, so that the user becomes its author."""
+        self.rewritten = False
+        """Whether to write the definition even if it is unchanged. The user then becomes its author."""
 
     @classmethod
     def of(cls, instance: Instance, own: Own) -> Draft:
@@ -126,6 +126,11 @@ class Draft:
             self.start(name, check.fields["kind"], initial)
         self.checks[name] = check.fields
         self.own = replace(self.own, checks=self.own.checks | {name: check.own})
+
+    def note_registration(self) -> None:
+        """Starts the time anew after which a critical check removes the instance."""
+        if (before := self.before) is not None:
+            self.rewritten |= awaits_removal(before.check_definitions, before.checks)
 
     def pass_to(self, fields: Registration) -> None:
         """Resets the instance's health if `fields` show that a new process has replaced the registered process.
@@ -251,7 +256,7 @@ class NodeEdit:
         address = self._known_address()
         fields = self._fields(NODES, self._name.lower(), address, 0)
         draft = Draft(fields, Own(node=self._name, node_address=address), self._record)
-        draft.state, draft.taken_over = InstanceState(), True
+        draft.state, draft.rewritten = InstanceState(), True
         for name in list(draft.checks):
             draft.drop(name)
         return draft
@@ -618,7 +623,7 @@ def _operations(user: UserNode, draft: Draft, stored: bytes) -> Iterator[Operati
         return
     fields = replace(draft.fields, own=draft.own, checks=draft.checks)
     definition, _ = registration.puts(user, fields)
-    if definition.value != stored or draft.taken_over:
+    if definition.value != stored or draft.rewritten:
         yield definition
     if before is None or draft.state != before.own_state:
         if draft.state.status == "passing":

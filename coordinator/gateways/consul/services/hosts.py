@@ -9,10 +9,12 @@ from collections.abc import Callable
 from functools import partial
 
 import msgspec
+import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
 from coordinator.catalog import ownership
+from coordinator.catalog.encoding import checks_prefix, definition_key
 from coordinator.catalog.health import TTL, has_agent, is_lost
 from coordinator.catalog.instances import NODES, Instance, portable_id, portable_service
 from coordinator.catalog.writing import instance_sessions
@@ -48,6 +50,8 @@ NAMES_MAX = 2_000
 """The maximum number of names in one request to `protocol.RIGHTS`."""
 
 _NOT_RUN = protocol.HostedCheck(status="critical", output="The agent no longer runs this check")
+
+log = structlog.get_logger()
 
 
 class Hosts:
@@ -340,6 +344,7 @@ async def remove_lost(acting_as: Callable[[str], User]) -> None:
     catalog, editor = acting_as(SYSTEM).catalog, Editor(acting_as)
     member = acting_as(SYSTEM).node
     since: dict[str, float] = {}
+    swept_revision = 0
 
     def if_lost(id: str, node: NodeEdit) -> list[Draft]:
         record = catalog.instance(NODES, id)
@@ -352,7 +357,17 @@ async def remove_lost(acting_as: Callable[[str], User]) -> None:
         await asyncio.sleep(SWEEP_PERIOD_S)
         now_s, lost = asyncio.get_running_loop().time(), [*filter(is_lost, catalog.service(NODES))]
         since = {record.id: since.get(record.id, now_s) for record in lost}
+        for id in since:
+            # An agent may have returned and stopped again between two sweeps.
+            alive = checks_prefix(NODES, id) + NODE_ALIVE.encode()
+            if member.state.last_change_of(alive) > swept_revision:
+                since[id] = now_s
+        swept_revision = member.state.revision
         for record in lost:
             if now_s - since[record.id] >= LOST_S_MAX:
                 with contextlib.suppress(RequestError):
                     await editor.remove(record.node, partial(if_lost, record.id), failed=True)
+                    if member.state.get(definition_key(NODES, record.id)) is None:
+                        log.info(
+                            "removed a host whose agent was silent for too long", host=record.node
+                        )

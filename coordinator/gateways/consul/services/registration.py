@@ -57,6 +57,7 @@ class Registrations:
 
         def change(node: NodeEdit) -> None:
             draft = node.register(service.name, service)
+            draft.note_registration()
             kept = {check_name(check.own.id) for check in checks}
             for name in draft.own.checks.keys() - kept if replaces else ():
                 draft.drop(name)
@@ -107,6 +108,7 @@ class Registrations:
             if owner is None:
                 raise ConsulError(500, f'ServiceID "{wanted.service_id}" does not exist')
             node.declare(owner, check)
+            owner.note_registration()
             if len(owner.own.checks) >= CHECKS_MAX:
                 raise too_many_checks()
 
