@@ -26,7 +26,7 @@ accepted. A flood of new connections thus stays in the kernel's accept queue, wh
 handshakes that have begun can finish.
 """
 STANDING_S = 1.0
-"""Load shedding begins when the accept queue has not been empty for this long, and a queued client has disconnected."""
+"""Load shedding begins when the accept queue has not been empty for this long, and a queued client has given up."""
 WAIT_S_MAX = 0.1
 """While shedding load, connections that have waited longer than this are refused, until the queue is empty."""
 REFUSED_PER_TURN = 256
@@ -174,8 +174,8 @@ class Acceptor:
                 self._retry = self._loop.call_later(RETRY_S, self._listen)
                 return
             self._marked -= 1
-            self._notice_flood(accepted, now)
             accepted.setblocking(False)
+            self._notice_flood(accepted, now)
             connection = self._make_connection()
             if not connection.register():
                 report_closed(address[0], self._full)
@@ -189,7 +189,7 @@ class Acceptor:
     def _notice_flood(self, accepted: socket.socket, now: float) -> None:
         # Treat recent refusals as a sign of overload too, because the queue may be empty only thanks to them.
         refuses = now - self.refused_at < STANDING_S
-        if (refuses or now - self._standing_since > STANDING_S) and has_given_up(accepted):
+        if (refuses or now - self._standing_since > STANDING_S) and _is_abandoned(accepted):
             self._sheds = True
             # At least as many connections were refused as the queue holds, so this client arrived after load shedding
             # began. It still waited until it gave up. So shedding is too slow, and the queue must be shorter.
@@ -289,3 +289,14 @@ class Acceptor:
         if self._encryption is not None:
             for task in self._tasks:
                 task.cancel()
+
+
+def _is_abandoned(accepted: socket.socket) -> bool:
+    """Returns whether the client of a new connection has sent something, and has closed it without a reply.
+
+    A load balancer's TCP health check also closes its connection at once, but it sends nothing.
+    """
+    try:
+        return has_given_up(accepted) and bool(accepted.recv(1, socket.MSG_PEEK))
+    except OSError:
+        return False

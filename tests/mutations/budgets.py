@@ -72,6 +72,13 @@ MUTATIONS = [
         "tests/unit/gateways/test_floods.py",
     ),
     Mutation(
+        "a-health-check-starts-no-shedding",
+        "coordinator/net/acceptor.py",
+        " and bool(accepted.recv(1, socket.MSG_PEEK))",
+        "",
+        "tests/unit/net/test_acceptor.py::test_connections_that_wait_too_long_are_refused_if_clients_give_up",
+    ),
+    Mutation(
         "a-flood-outlasts-an-empty-queue",
         "coordinator/net/acceptor.py",
         "(refuses or now",

@@ -158,8 +158,10 @@ async def test_the_listener_continues_after_a_lack_of_file_descriptors(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
-@pytest.mark.parametrize("impatient", [False, True])
-async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(impatient) -> None:
+@pytest.mark.parametrize("reset", [False, True])
+@pytest.mark.parametrize("impatient", [False, True], ids=["health check", "impatient"])
+async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(impatient, reset):
+    """A load balancer's TCP health check closes its connection too, but has not waited for a reply."""
     loop: Any = asyncio.get_running_loop()
     async with serving() as (front, _, port):
         with contextlib.ExitStack() as stack:
@@ -168,7 +170,9 @@ async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(imp
             clients[-2].sendall(b"GET / HTTP/1.1\r\n\r\n")
             clients[-1].sendall(PREFACE)
             if impatient:
-                clients[60].close()
+                clients[60].sendall(PREFACE)
+            clients[60].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", reset, 0))
+            clients[60].close()
             while front.statistics.connections_accepted < 120 and front.backlog() < server.BACKLOG:
                 loop.jump(0.6 * acceptor.STANDING_S)
                 await asyncio.sleep(0)
@@ -208,13 +212,15 @@ async def test_the_queue_is_short_while_clients_give_up_despite_refusals(monkeyp
         # Only the first wave of connections has to wait in the queue for a second.
         for wait_s in (acceptor.STANDING_S, acceptor.WAIT_S_MAX):
             for _ in range(80):
-                socket.create_connection(("127.0.0.1", port)).close()
+                with socket.create_connection(("127.0.0.1", port)) as client:
+                    client.sendall(PREFACE)
             one._accept()
             loop.jump(1.1 * wait_s)
             one._accept()
             one._accept()
         assert not lengths
         with socket.create_connection(("127.0.0.1", port)) as client:
+            client.sendall(PREFACE)
             if impatient:
                 client.close()
             one._accept()
