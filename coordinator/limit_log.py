@@ -1,4 +1,4 @@
-"""Logs the clients that are turned away because of a limit or a refused TLS handshake, for all protocols.
+"""Logs what a node refuses, closes or removes on its own, for all protocols and with a rate limit.
 
 Most protocols can't tell the client why it was disconnected, and the client reconnects at once. So the log is the only
 place where the operator can learn the reason, and its lines need a rate limit.
@@ -41,7 +41,7 @@ class Link(Protocol):
 @dataclass
 class _Period:
     began: float
-    logged: set[tuple[str, str]] = field(default_factory=set)
+    logged: set[tuple[str | None, str]] = field(default_factory=set)
     left_out: int = 0
 
 
@@ -68,7 +68,30 @@ def report_truncated(client: str, limit: int) -> None:
     _report("DNS answers are truncated because of a limit", setting, client, "", fields)
 
 
-def _report(event: str, group: str, client: str, what: str, fields: dict[str, Any]) -> None:
+def report_shedding(what: str, user: str = "") -> None:
+    """Logs that requests or connections are refused because too many are waiting."""
+    fields = {"what": what, "user": user or None}
+    _report("this node is overloaded, and sheds load", what, None, user, fields)
+
+
+def report_sweep(what: str) -> None:
+    """Logs that data of the kind `what` is being removed, although no client has asked for that."""
+    _report("removing expired or surplus data", what, None, what, {"what": what}, "info")
+
+
+def report_late_member(id: int) -> None:
+    """Logs that publishers stop waiting for a member to deliver their messages."""
+    _report("publishers don't wait for a silent member", "members", None, str(id), {"id": id})
+
+
+def _report(
+    event: str,
+    group: str,
+    client: str | None,
+    what: str,
+    fields: dict[str, Any],
+    level: str = "warning",
+) -> None:
     """Logs a line, unless it was already logged in this rate-limit period, or `group` has used its `LINES_MAX`."""
     now, line = time.monotonic(), (client, what)
     period = _periods.setdefault(group, _Period(now))
@@ -79,9 +102,9 @@ def _report(event: str, group: str, client: str, what: str, fields: dict[str, An
         return
     period.logged.add(line)
     left_out, period.left_out = period.left_out, 0
-    fields = fields | {"similar_left_out": left_out or None}
+    fields = {"client": client, **fields, "similar_left_out": left_out or None}
     known = {name: value for name, value in fields.items() if value is not None}
-    log.warning(event, client=client, **known)
+    getattr(log, level)(event, **known)
 
 
 def address_of(link: Link) -> str:

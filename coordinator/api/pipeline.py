@@ -12,6 +12,7 @@ import structlog
 
 from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
 from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
+from coordinator.limit_log import report_shedding
 from coordinator.net.protobuf import (
     EncodedMessage,
     PartlyEncoded,
@@ -275,6 +276,7 @@ class _Pipeline:
                 # Refuse a read that has waited too long. The scheduler can't enforce that limit, because it sees a
                 # pipeline as one piece of work, however many reads wait in it.
                 if kind == "range" and scheduler.worked_s - ready_at > READ_WAIT_S_MAX:
+                    report_shedding("requests", self._node.user)
                     raise overloaded(round(1000 * READ_WAIT_S_MAX))
                 reply = self._methods[kind].finish(result)
                 if isinstance(reply, (EncodedMessage, PartlyEncoded)):  # The usual case.

@@ -10,6 +10,7 @@ from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
 from coordinator.api.watch_messages import EventGroup, grouped, shared_message, snapshot_message
 from coordinator.errors import RequestError, Status
+from coordinator.limit_log import report_shedding
 from coordinator.net.protobuf import PartlyEncoded
 from coordinator.net.rpc import Bidi, Message, Service, Stream
 from coordinator.node.interface import Node
@@ -221,6 +222,7 @@ class _StreamHandler:
         scheduler, user = self._scheduler, self._node.user
         resumed = bool(create.seen_revision or create.start_revision)
         if not resumed and (retry_ms := scheduler.retry_after_ms(user, reads=True)):
+            report_shedding("requests", user)
             await self._refuse(watch_id, options, overloaded(retry_ms), retry_ms)
             return
         if not scheduler.has_time():

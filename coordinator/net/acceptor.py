@@ -12,7 +12,7 @@ from typing import Protocol, cast
 
 import structlog
 
-from coordinator.limit_log import Excess, report_closed
+from coordinator.limit_log import Excess, report_closed, report_shedding
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import has_given_up, waiting_connections
 from coordinator.net.tls_transport import TlsTransport
@@ -151,6 +151,7 @@ class Acceptor:
             except OSError:
                 return
             self._marked, self.refused_at = self._marked - 1, now
+            report_shedding("connections")
             self._refused += 1
             with accepted, contextlib.suppress(OSError):
                 accepted.setblocking(False)

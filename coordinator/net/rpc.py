@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 from coordinator.errors import RequestError, Status
+from coordinator.limit_log import Excess, report_closed
 from coordinator.settings.core import Timing
 
 RequestT = TypeVar("RequestT", covariant=True)
@@ -277,6 +278,8 @@ async def send_in_time(
         async with asyncio.timeout(stall_s):
             await stream.send(message)
     except TimeoutError:
+        most = round(1000 * stall_s)
+        report_closed(stream.peer, Excess(f"milliseconds without reading a {what}", most, most))
         raise RequestError(
             Status.ABORTED,
             "CLIENT_STALLED",

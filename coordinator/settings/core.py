@@ -276,7 +276,7 @@ class Limits(Section):
     subscriber_unread_bytes_max: int = limit(
         8 * MIB,
         "Maximum total size of the unread messages queued for one subscriber. A subscriber that exceeds this limit "
-        "loses all its subscriptions.",
+        "loses all its subscriptions. Messages are queued about 1 MiB at a time, so keep the limit well above that.",
     )
     published_size_bytes_max: int = limit(
         64 * MIB,

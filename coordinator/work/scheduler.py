@@ -22,6 +22,7 @@ from time import perf_counter
 from typing import Any, Self, TypeVar
 
 from coordinator.errors import RequestError, Status
+from coordinator.limit_log import report_shedding
 from coordinator.thresholds import LAG_S
 
 TURN_S = 0.004
@@ -238,6 +239,7 @@ class Scheduler:
     def admit(self, user: str, *, reads: bool = False) -> None:
         """Raises RequestError if a new request would wait for too long. Call it before the request has any effect."""
         if wait_ms := self.retry_after_ms(user, reads=reads):
+            report_shedding("requests", user)
             raise overloaded(wait_ms)
 
     async def refuse_slowly(self, user: str, *, reads: bool) -> None:

@@ -87,8 +87,8 @@ MUTATIONS = [
     Mutation(
         "a-jump-removes-no-token",
         "coordinator/gateways/consul/acl/sweeping.py",
-        "return lived and ",
-        "return ",
+        ":= lived and ",
+        ":= ",
         "tests/unit/gateways/consul/test_acl.py",
     ),
     Mutation(

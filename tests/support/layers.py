@@ -338,7 +338,7 @@ CATALOG_FORMAT = {
 """Every package that may import `catalog` may import these, which read its keys for server and client."""
 
 LIMIT_LOG = "limit_log"
-"""Every package but the state may log with this module that it disconnects a client."""
+"""Every package but the state may log with this module what it refuses, closes or removes."""
 
 LIBRARY = "coordinator_client coordinator_common"
 """What the client library may import of the client's distribution."""

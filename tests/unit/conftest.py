@@ -9,7 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 from pysyncobj import syncobj
+from structlog.testing import CapturingLogger
 
+from coordinator import limit_log
 from coordinator.work import scheduler, steps
 from coordinator_client._process import clock
 from tests.support.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop, WorkClock
@@ -54,3 +56,13 @@ def work_clock(one_clock: None) -> Iterator[WorkClock]:
         patch.setattr(scheduler, "perf_counter", lambda: clock.now)
         patch.setattr(steps, "perf_counter", lambda: clock.now)
         yield clock
+
+
+@pytest.fixture
+def reported(monkeypatch) -> Callable[..., list]:
+    """Returns a function that lists one field of each line that `limit_log` has written during the test."""
+    lines = CapturingLogger()
+    monkeypatch.setattr(limit_log, "log", lines)
+    monkeypatch.setattr(limit_log, "_periods", {})
+    monkeypatch.setattr(limit_log, "PERIOD_S", 3600)
+    return lambda field="what": [call.kwargs.get(field) for call in lines.calls]

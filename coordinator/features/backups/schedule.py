@@ -18,6 +18,7 @@ from coordinator.errors import DamageError, RequestError
 from coordinator.features.backups.folder import Backup, BackupFolder, surplus
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.features.backups.trial import Trial, Unloadable
+from coordinator.limit_log import report_sweep
 from coordinator.metrics.measures import BackupStatus
 from coordinator.node.serving.feed import catch_up
 from coordinator.plugins.interface import Host
@@ -135,6 +136,7 @@ class Schedule:
         log.info("saved a backup", file=str(self._path / backup.name))
         kept = self._settings.backup_files_min, self._settings.backup_days_min
         for each in surplus([*backups, backup], *kept):
+            report_sweep("backups")
             await self._on_thread(folder.remove, each)
         return 0.0
 

@@ -142,6 +142,9 @@ class HttpListener:
     def _close_silent(self, protocol: web.RequestHandler) -> None:
         del self._silent[protocol]
         if protocol.transport is not None:
+            most = round(self._request_timeout_s * 1000)
+            excess = Excess("milliseconds without a request", most, most, "client_greeting_ms")
+            report_closed(address_of(protocol.transport), excess)
             protocol.transport.abort()
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:

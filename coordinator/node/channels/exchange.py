@@ -19,6 +19,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from coordinator.consensus.interface import Consensus
+from coordinator.limit_log import report_late_member
 from coordinator.metrics.measures import Measures
 from coordinator.node.channels.subscriber import Run
 from coordinator.node.messages import (
@@ -335,6 +336,8 @@ class Exchange:
         """Stops waiting for a member if it has acknowledged no batch since the timer for `ANSWER_TIMEOUT_S` was set."""
         link.timer = None
         if link.answers == answers and link.waiting:
+            if not link.late:
+                report_late_member(link.member)
             link.late = True
             link.release()
             # Ask for the version again if it is still unknown, as the member's answer may have been lost.

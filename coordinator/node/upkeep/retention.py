@@ -18,6 +18,7 @@ from itertools import count, islice
 from typing import TypeVar
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.limit_log import report_sweep
 from coordinator.node.health.ages import Ages
 from coordinator.node.upkeep.compaction import room_for
 from coordinator.node.writes.internal_proposer import InternalProposer, Offer
@@ -81,6 +82,7 @@ class Retention:
         if command is None and archive.size_bytes > size_max:
             command = trim(excess(archive, size_max - size_max // SLACK))
         if command is not None:
+            report_sweep("archived versions")
             self._proposer.propose(command)
 
     def _expired(self) -> Iterator[OldVersion]:

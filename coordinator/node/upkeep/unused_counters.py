@@ -7,6 +7,7 @@ which is a key prefix up to the last slash. A counter is unused if its parent ha
 from __future__ import annotations
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.limit_log import report_sweep
 from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits
 from coordinator.state.commands import FreeCounters
@@ -59,4 +60,5 @@ class UnusedCounters:
         if self._after is None:
             self._next_at = now + PAUSE_S
         if unused:
+            report_sweep("sequence counters")
             self._proposer.propose(FreeCounters(unused))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from coordinator.consensus.interface import Consensus, Role
+from coordinator.limit_log import report_sweep
 from coordinator.node.health.ages import Ages
 from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Timing
@@ -52,6 +53,7 @@ class ZnodeSweeps:
                 self._checked, PAGE_ZNODES, lambda _, revision: self._ages.age_ms(revision)
             )
         if due := tuple(path for path, is_due in page if is_due):
+            report_sweep("znodes")
             self._proposer.propose(RemoveZnodes(due))
         if len(page) == PAGE_ZNODES:
             self._checked = page[-1][0]

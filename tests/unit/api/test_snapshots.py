@@ -57,7 +57,7 @@ async def test_a_slow_client_delays_only_its_own_download(api: Api) -> None:
     await until(lambda: all(one.closed for one in consensus.snapshots))
 
 
-async def test_a_stalled_client_is_disconnected(api: Api) -> None:
+async def test_a_stalled_client_is_disconnected(api: Api, reported) -> None:
     consensus = api.bus.members[1]
     consensus.snapshot_content = bytes(64 << 20)
     api.node.timing = type(api.node.timing)(snapshot_stall_ms=50)
@@ -69,3 +69,4 @@ async def test_a_stalled_client_is_disconnected(api: Api) -> None:
         while True:
             await stream.read()
     assert error_of(raised.value)[:2] == (grpc.StatusCode.ABORTED, "CLIENT_STALLED")
+    assert reported() == ["milliseconds without reading a snapshot"]

@@ -376,3 +376,15 @@ async def test_entries_are_found_although_the_machines_clock_is_behind(tmp_path:
     await log.close()
     (found,) = AuditFiles(tmp_path / "audit.log", SMALL).search(Query(since_ms=later_ms)).entries
     assert found.time_ms == later_ms
+
+
+async def test_repeats_hide_no_other_login_and_the_limit_ends_with_its_period(tmp_path) -> None:
+    log, most = AuditLog(tmp_path / "audit.log", SMALL), SMALL.audit_entries_per_min_max
+    *fleet, late = (Event(kind=LOGIN, user=f"u{number}") for number in range(most + 1))
+    for event in [fleet[0]] * 100 + fleet + [late]:
+        log.record(event)
+    log.end_period()
+    log.record(late)
+    found = [entry.event for entry in (await log.search(Query())).entries if entry.count == 1]
+    await log.close()
+    assert found == [*fleet, Event(kind=LOGIN, result=FURTHER), late]

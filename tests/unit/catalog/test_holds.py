@@ -51,7 +51,7 @@ class Call:
         instance = registration.Registration(
             service="pay", id=id, **{"address": "10.0.0.1", "port": 80, **fields}
         )
-        self.told, self.lines = [], []
+        self.told, self.lines, self.unanswered_s = [], [], 0.0
         node = UserNode(stage.bus.nodes[member], stage.user)
         self.task = asyncio.create_task(
             self._run(stage.holds[member].hold(node, instance, ttl_ms, run, grace_ms))
@@ -59,6 +59,7 @@ class Call:
 
     async def _run(self, holding) -> None:
         with holding as hold:
+            hold.unanswered_s = lambda: self.unanswered_s
             while True:
                 if (standing := await hold.next()) is not None:
                     self.told.append(standing)
@@ -727,3 +728,15 @@ async def test_a_possible_restart_postpones_the_removal_by_a_check(stage, run, s
     await stage.call(2, run, checks=checks)
     await idle(1)
     assert stage.node.state.get(KEY).mod_revision == revision + written
+
+
+async def test_a_few_lost_packets_remove_no_instance_but_a_dead_machine_does(stage) -> None:
+    call = await stage.call()
+    revision = stage.node.state.revision
+    for call.unanswered_s, lasts_s in (0.5, 20), (3.0, 4), (0.0, 20):
+        await idle(lasts_s)
+    assert (stage.status, stage.node.state.revision) == ("passing", revision)
+    call.unanswered_s = 3.0
+    await until(lambda: stage.causes, 11)
+    call.close()
+    await (await stage.call()).is_told(call.told[0][0], "passing")

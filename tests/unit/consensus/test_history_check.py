@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from coordinator.consensus.codec import (
     RequestVote,
     Vote,
 )
+from coordinator.consensus.engine.history_check import CLONE_S
 from coordinator.consensus.interface import AddLearner, Role
 from coordinator.consensus.journal import REGULAR
 from coordinator.consensus.log_checksums import Fingerprint, fingerprint
@@ -136,6 +138,8 @@ async def test_a_process_that_returns_after_another_one_shows_a_clone(tmp_path: 
         assert not incidents(stage)
         stage.receive(2, encode_notice(Greeting(11)))
         assert incidents(stage) == [("clone", 2)]
+        asyncio.get_running_loop().jump(CLONE_S + 1)
+        assert not incidents(stage)
 
 
 @pytest.mark.parametrize(

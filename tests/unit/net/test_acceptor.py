@@ -160,7 +160,9 @@ async def test_the_listener_continues_after_a_lack_of_file_descriptors(
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
 @pytest.mark.parametrize("reset", [False, True])
 @pytest.mark.parametrize("impatient", [False, True], ids=["health check", "impatient"])
-async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(impatient, reset):
+async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(
+    impatient, reset, reported
+):
     """A load balancer's TCP health check closes its connection too, but has not waited for a reply."""
     loop: Any = asyncio.get_running_loop()
     async with serving() as (front, _, port):
@@ -184,6 +186,7 @@ async def test_connections_that_wait_too_long_are_refused_if_clients_give_up(imp
             assert clients[-1].recv(1024) == settings([]) + goaway(0, 0, b"overloaded")
         async with connected(port) as client:
             assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+    assert reported() == ["connections"]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="connecting must fill the queue at once")

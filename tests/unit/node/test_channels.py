@@ -150,7 +150,9 @@ async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:
         assert await publish(bus.nodes[0], b"news", b"3") == [2]
 
 
-async def test_a_silent_member_delays_publishers_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_silent_member_delays_publishers_only_once(
+    monkeypatch: pytest.MonkeyPatch, reported
+) -> None:
     monkeypatch.setattr(exchange, "ANSWER_TIMEOUT_S", 0.05)
     async with Bus() as bus:
         late = Client(bus.nodes[1], b"news")
@@ -176,6 +178,7 @@ async def test_a_silent_member_delays_publishers_only_once(monkeypatch: pytest.M
         await bus.settle()
         assert len(late.received) == 22
         assert await publish(bus.nodes[0], b"news", b"3") == [2]
+    assert reported("id") == [2]
 
 
 async def test_a_lost_connection_ends_the_wait() -> None:
@@ -444,3 +447,14 @@ async def test_a_subscriber_whose_check_has_a_defect_is_told_that_it_has_ended()
         await node.propose(ChangeAccounts(AddRole("one"), SYSTEM), soon())
         assert await publish(node, b"news", b"") == [0]
         assert told == [Status.INTERNAL]
+
+
+async def test_a_burst_cuts_off_only_who_reads_nothing_and_that_client_can_return() -> None:
+    async with Bus("a") as bus:
+        (node,) = bus.nodes
+        stuck, prompt = Client(node, b"news"), Client(node, b"news")
+        stuck.slow = True
+        await publish(node, b"news", *[bytes(node.limits.subscriber_unread_bytes_max // 100)] * 300)
+        assert stuck.subscriber.failure and len(prompt.received) == 300
+        Client(node, b"news")
+        assert await publish(node, b"news", b"") == [2]

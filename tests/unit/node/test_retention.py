@@ -68,7 +68,7 @@ class Leader:
         return [int(kv.value) for kv, _ in self.state.versions_of(key) if kv.version]
 
 
-async def test_the_last_100_versions_are_kept_and_all_of_30_days():
+async def test_the_last_100_versions_are_kept_and_all_of_30_days(reported):
     leader = Leader()
     leader.put(BUSY, 150)
     leader.put(QUIET, 3)
@@ -79,6 +79,7 @@ async def test_the_last_100_versions_are_kept_and_all_of_30_days():
     await leader.settle()
     assert leader.kept(BUSY) == list(range(49, 150))
     assert leader.kept(QUIET) == [0, 1, 2]
+    assert reported() == ["archived versions"]
 
 
 async def test_the_age_of_a_version_counts_from_its_replacement():

@@ -108,7 +108,7 @@ async def test_writes_are_proposed_together_up_to_a_limit(monkeypatch):
     assert all(future.cancelled() for future in (*futures[1:], *(each for _, each in node.open)))
 
 
-async def test_the_leader_sweeps_in_pages(monkeypatch):
+async def test_the_leader_sweeps_in_pages(monkeypatch, reported):
     monkeypatch.setattr(znode_sweeps, "PAGE_ZNODES", 2)
     node, bus = Node(), Bus("ab")
     ops = [CreateZnode(b"/", b"%d" % n, OPEN, 6, 1 if n != 3 else 2**39 * 2 - 1) for n in range(5)]
@@ -125,3 +125,4 @@ async def test_the_leader_sweeps_in_pages(monkeypatch):
         sweeps.check(2)
         await node.settle()
     assert node.written() == [3]
+    assert reported() == ["znodes"]

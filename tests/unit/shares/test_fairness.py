@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from coordinator.access.user_node import UserNode
 from coordinator.node.reads.watches import Filter
+from coordinator.shares.connections import Connections
 from coordinator.state import sessions
 from coordinator.state.commands import (
     AddUser,
@@ -170,7 +172,7 @@ async def test_results_of_one_entry_are_limited_when_they_are_applied(monkeypatc
         assert (await read_and_store(t.eve, session)).succeeded
 
 
-async def test_sequence_counters_are_shared_and_freed():
+async def test_sequence_counters_are_shared_and_freed(reported):
     async with teams(sequence_parents_max=20) as t:
         for _ in range(7):
             await put(t.ann, b"/a/0/", sequence=True)
@@ -180,6 +182,7 @@ async def test_sequence_counters_are_shared_and_freed():
         await until(lambda: t.state.sequence_parent_count == 1, 60)
         assert (await put(t.ann, b"/a/0/", sequence=True)).key == b"/a/0/0000000008"
         assert (await put(t.bob, b"/b/q/", sequence=True)).key == b"/b/q/0000000001"
+    assert reported() == ["sequence counters"]
 
 
 async def test_few_counters_are_never_freed():
@@ -197,3 +200,19 @@ async def test_the_members_own_work_is_never_refused():
         await put(system, b"/a/1")
         for _ in range(2):
             await run(system, opening())
+
+
+async def test_a_full_port_evicts_only_strangers_beyond_their_share(reported):
+    async with teams() as t:
+        port, clients = (
+            Connections(t.node.shares, 40, "connections_max"),
+            [Mock() for _ in range(40)],
+        )
+        for client in clients:
+            port.opened(client, "10.0.0.1")
+        for number, client in enumerate(clients[:36]):
+            port.claim(client, ("ann", "bob", "eve")[number % 3])
+        # The two newest clients are within the share, and keep their time to log in.
+        assert [port.make_room() for _ in range(3)] == [True, True, False]
+        assert [each for each in clients if each.abort.called] == clients[36:38]
+        assert reported("setting") == ["connections_max"]

@@ -109,7 +109,7 @@ async def test_callbacks_run_once_in_their_context_and_may_fail_or_be_removed() 
     [(0.7 * READ_WAIT_S_MAX, []), (2 * READ_WAIT_S_MAX, [True]), (2 * WAIT_S_MAX, [True, False])],
 )
 async def test_a_user_with_too_much_work_is_refused_reads_first_until_it_is_done(
-    work_clock: WorkClock, work_s: float, refused: list
+    work_clock: WorkClock, work_s: float, refused: list, reported
 ) -> None:
     scheduler = current_scheduler()
     turns = queue(work_clock, "a", Kind.READS, 100 + round(work_s / PIECE_S), PIECE_S, [])
@@ -126,6 +126,7 @@ async def test_a_user_with_too_much_work_is_refused_reads_first_until_it_is_done
         assert int(error.value.details["retry_after_ms"]) == pytest.approx(1000 * work_s, rel=0.3)
     await turns[-1]
     scheduler.admit("a", reads=True)
+    assert reported("user") == ["a"] * bool(refused)
 
 
 async def test_resumed_watches_that_wait_have_only_streams_of_watches_refused(

@@ -20,6 +20,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl import tokens
 from coordinator.gateways.consul.acl.templates import IDENTITY
+from coordinator.limit_log import report_sweep
 from coordinator.state.commands import DeleteRole, DeleteUser
 from coordinator.state.model import SYSTEM_NAME, ApiToken
 from coordinator.work.steps import TimeSlicer
@@ -56,7 +57,9 @@ async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> No
         if (user := system.state.accounts.user(mapped.TOKEN + token.id)) is not None:
             age_ms = max(age_ms, system.ages.age_ms(user.created_revision + 1))
         lived = age_ms >= token.expires_ms - token.created_ms
-        return lived and has_expired(token, system.clock.now_ms())
+        if over := lived and has_expired(token, system.clock.now_ms()):
+            report_sweep("tokens")
+        return over
 
     await tokens.remove_all(system, is_over)
     for token in gone:
@@ -83,6 +86,7 @@ async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
         if system.state.accounts.revision != revision:
             break
         is_user = name.startswith(mapped.TOKEN)
+        report_sweep("accounts")
         await mapped.change(system, DeleteUser(name) if is_user else DeleteRole(name))
         revision += 1
     return unused

@@ -14,6 +14,7 @@ from msgspec import field
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.entries import read
+from coordinator.limit_log import report_sweep
 from coordinator.plugins.interface import User
 from coordinator.state.commands import (
     UNREADABLE,
@@ -127,5 +128,6 @@ async def remove_orphans(system: User) -> None:
             stored = Coordinates(system)
             for kv in kvs:
                 if stored.of(kv.key.removeprefix(COORDINATES).decode(errors="replace")) is None:
+                    report_sweep("coordinates")
                     await remove(kv)
                 await slicer.step()

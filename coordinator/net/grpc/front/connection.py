@@ -15,7 +15,7 @@ from typing import Any, Protocol, cast
 import structlog
 
 from coordinator.errors import ENDED_BY_SERVER, INTERNAL_MESSAGE, RequestError, Status
-from coordinator.limit_log import Excess, address_of, report_closed
+from coordinator.limit_log import Excess, address_of, report_closed, report_shedding
 from coordinator.net import dead_peers
 from coordinator.net.grpc.common import only_request_error
 from coordinator.net.grpc.front.http1_bridge import Exchange
@@ -369,6 +369,8 @@ class FrontConnection(asyncio.Protocol):
             refused = server.stopping_refusal
         if refused is None and (self._input_paused or server.scheduler.queues):
             refused = OVERLOADED if self._is_too_much(headers.route, now) else None
+            if refused is not None:
+                report_shedding("requests", self.user)
         if refused is None and server.statistics.calls_open >= server.calls_max:
             refused = None if server.users.make_room_for_call(self) else TOO_MANY
         route = headers.route

@@ -91,7 +91,7 @@ def stage(tmp_path, monkeypatch):
 
 
 @pytest.mark.ci
-async def test_backups_are_taken_when_due_and_old_ones_go(stage):
+async def test_backups_are_taken_when_due_and_old_ones_go(stage, reported):
     async with stage.running():
         await stage.saved()
         for value in (b"1", b"2"):
@@ -121,6 +121,7 @@ async def test_backups_are_taken_when_due_and_old_ones_go(stage):
         await stage.saved()
         await until(lambda: len(list(stage.folder.iterdir())) == 2, WAIT_S)
         assert stage.values() == [b"2", b"3"]
+    assert reported() == ["backups"]
 
 
 def writes_fail(number):

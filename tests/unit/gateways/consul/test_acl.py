@@ -125,16 +125,17 @@ async def test_a_token_expires(consul, monkeypatch):
     assert not seen_at
 
 
-async def test_a_new_leader_knows_the_age_of_a_token_by_its_user(consul, monkeypatch):
+async def test_a_new_leader_knows_the_age_of_a_token_by_its_user(consul, monkeypatch, reported):
     await consul.put("acl/token", {"ExpirationTTL": "1h"})
     monkeypatch.setattr(consul.node.clock, "now_s", lambda: time.time() + 86_400)
     for age_ms, left in (3_000_000, 1), (3_600_000, 0):
         monkeypatch.setattr(consul.node.ages, "age_ms", lambda _, age_ms=age_ms: age_ms)
         await remove_expired(UserNode(consul.node, SYSTEM), {})
         assert len(consul.node.state.accounts.tokens()) == left
+    assert reported() == ["tokens"]
 
 
-async def test_a_user_that_never_got_its_token_is_removed(consul):
+async def test_a_user_that_never_got_its_token_is_removed(consul, reported):
     system, accounts = UserNode(consul.node, SYSTEM), consul.node.state.accounts
     kept = "consul-token:" + (await consul.put("acl/token", {})).json["AccessorID"]
     await consul.propose(ChangeAccounts(AddUser("consul-token:left")))
@@ -143,6 +144,7 @@ async def test_a_user_that_never_got_its_token_is_removed(consul):
     assert accounts.user("consul-token:left")
     await sweep(system, unused)
     assert [user.name for user in accounts.users()] == [kept, "consul-token:person"]
+    assert reported() == ["accounts"]
 
 
 @pytest.mark.parametrize("body", [None, {"BootstrapSecret": SECRET}])

@@ -39,7 +39,7 @@ async def test_a_coordinate_goes_with_its_node(consul):
     assert (await consul.get("coordinate/nodes")).json == []
 
 
-async def test_the_keys_of_removed_nodes_are_deleted(monkeypatch):
+async def test_the_keys_of_removed_nodes_are_deleted(monkeypatch, reported):
     monkeypatch.setattr(coordinates, "SWEEP_PERIOD_S", 0.01)
     async with serving() as consul:
         await register(consul, "n1", "n2")
@@ -48,6 +48,7 @@ async def test_the_keys_of_removed_nodes_are_deleted(monkeypatch):
         await consul.put("catalog/deregister", {"Node": "n2"})
         await until(lambda: not consul.node.state.get(coordinates.key_of("n2")))
         assert (await consul.get("coordinate/nodes")).json == [placed("n1")]
+    assert reported() == ["coordinates"]
 
 
 @pytest.mark.parametrize(

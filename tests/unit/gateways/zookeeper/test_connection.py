@@ -226,3 +226,13 @@ async def test_a_multi_of_reads_lists_a_bounded_number_of_children(members, monk
     talk, listing = await members.connect(), read(Op.GET_CHILDREN, b"/")
     await talk.do(create(b"/a"), multi(listing, listing, op=Op.MULTI_READ))
     assert (await talk.ask(multi(*[listing] * 3, op=Op.MULTI_READ))).error == Error.BAD_ARGUMENTS
+
+
+async def test_events_that_a_client_has_read_count_towards_no_limit(members, monkeypatch):
+    monkeypatch.setattr(connection, "UNSENT_EVENTS_BYTES_MAX", 10_000)
+    talk, path = await members.connect(), b"/" + b"x" * 1000
+    await talk.do(create(path), (Op.ADD_WATCH, fields(b"/", 1)))
+    for _ in range(5):
+        talk.send(multi(*[set_data(path, b"")] * 8))
+        assert [type(await talk.read()) for _ in range(9)] == [Event] * 8 + [Reply]
+    assert not members.metric("disconnects_total", reason="too_slow")

@@ -149,7 +149,7 @@ async def test_an_invalid_request_closes_only_its_connection() -> None:
             assert await answer.read() == b"still"
 
 
-async def test_a_connection_without_a_request_is_closed() -> None:
+async def test_a_connection_without_a_request_is_closed(reported) -> None:
     async with stage(timeout_s=0.1) as (one, client):
         host, _, port = one.url.removeprefix("http://").partition(":")
         reader, writer = await asyncio.open_connection(host, int(port))
@@ -162,6 +162,7 @@ async def test_a_connection_without_a_request_is_closed() -> None:
         one.go_on.set()
         async with await under_way as answer:
             assert await answer.text() == "done", "a request that arrived in time has no time limit"
+    assert reported("setting") == ["client_greeting_ms"]
 
 
 @pytest.mark.parametrize("begun", [False, True])

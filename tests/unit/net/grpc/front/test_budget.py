@@ -81,7 +81,7 @@ async def test_messages_of_open_streams_are_parsed_at_once_in_any_turn(monkeypat
 
 
 @pytest.mark.ci
-async def test_calls_are_refused_while_input_waits_too_long(monkeypatch) -> None:
+async def test_calls_are_refused_while_input_waits_too_long(monkeypatch, reported) -> None:
     monkeypatch.setattr(connection, "PARSED_BYTES", 1_500)
     async with serving() as (_, _, port), connected(port) as client:
 
@@ -98,6 +98,7 @@ async def test_calls_are_refused_while_input_waits_too_long(monkeypatch) -> None
         assert "14" in await statuses()
         # Input that need not wait is never late.
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+    assert reported() == ["requests"]
 
 
 def make_talk_urgent(monkeypatch) -> None:
