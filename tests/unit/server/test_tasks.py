@@ -66,7 +66,7 @@ async def test_a_task_of_the_leader_moves_with_the_leadership() -> None:
         await until(lambda: running == ["b"])
         for tasks in members:
             await tasks.stop()
-        assert not running
+        assert not running and not any(tasks.failures["work"] for tasks in members)
 
 
 async def test_work_stops_in_reverse_order_whatever_goes_wrong() -> None:
