@@ -162,6 +162,7 @@ async def test_a_stream_ends_if_its_client_does_not_read(
     etcd: Etcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Stalled:
+        peer = "10.0.0.1"
         deadline = None
 
         async def receive(self) -> pb.RangeRequest:
