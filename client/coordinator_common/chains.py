@@ -146,37 +146,6 @@ class Authorities:
         faults = [self._fault_of_trusted(each, purposes) for each in self.certificates]
         return faults[0] if faults and all(faults) else ""
 
-    def loss_since(self, before: Authorities, purposes: Sequence[Purpose]) -> str:
-        """Returns why these CAs must not replace the CAs in `before`, or an empty string if they may.
-
-        Removing a CA is allowed. Replacing a usable CA by an unusable CA is not allowed.
-        """
-        usable, were_usable = (
-            {
-                each.subject: each
-                for each in file.certificates
-                if not file._fault_of_trusted(each, purposes)
-            }
-            for file in (self, before)
-        )
-        lost = were_usable.keys() - usable.keys()
-        for each in self.certificates:
-            if (
-                lost
-                and each.subject not in usable
-                and (each.subject in lost or each not in before.certificates or not usable)
-            ):
-                return self._fault_of_trusted(each, purposes)
-        signs, signed = (
-            any(each.is_authority or each.is_root for each in found.values())
-            for found in (usable, were_usable)
-        )
-        return (
-            "none of its certificates is that of an authority"
-            if usable and signed and not signs
-            else ""
-        )
-
 
 def as_sent(shown: Chain) -> list[Certificate]:
     """Builds a chain from `shown` alone. The root CA is left out, because peers use their own copy of it."""

@@ -1,11 +1,21 @@
-"""Decides when TLS files are reloaded, and whether the new files may replace the files in use."""
+"""Decides when TLS files are reloaded, and which parts of the new files replace those in use.
+
+A program may refuse a new certificate of its own, but never a change of its CAs: a CA may have been removed because its
+key was stolen. So if the files can't be used together, the program still takes the `readable_authorities`.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
+import ssl
+import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
+from pathlib import Path
 
 from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.x509 import Purpose
@@ -13,9 +23,16 @@ from coordinator_common.x509 import Purpose
 RETRY_SHARE = 0.01
 """The fraction of time that may be spent on retrying a failed reload while the files look unchanged."""
 RETRY_S_MAX = 5.0
+FILES_CACHED_MAX = 4
+"""The number of CA files that retries need not parse again: the old and the new one, for two ports."""
 
 File = str | os.PathLike[str]
 _Stamp = tuple[int, int, int, int] | None
+_DESCRIPTORS = Path("/proc/self/fd")
+_BLOCK = re.compile(
+    rb"(?:^|(?<=-----))-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]+-----",
+    re.MULTILINE,
+)
 
 
 @dataclass(frozen=True)
@@ -45,18 +62,16 @@ class Certificates:
         return self.authorities.fault(self._purposes_of_peers)
 
     def objection_to(self, new: Certificates) -> str:
-        """Returns why the `new` files must not replace the files in use, or an empty string if they may.
+        """Returns why the `new` own certificate must not replace the one in use, or an empty string if it may.
 
-        A fault in the new files is accepted if the files in use have the same fault. Without this exception, a program
-        whose own certificate has expired could never reload its CA file.
+        A fault is accepted if the certificate in use has the same fault, because keeping that one would not help.
         """
-        if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
-            return f"{new.authorities_file}: {loss}"
         known = self._faults_of_own()
         for fault in new._faults_of_own():
             if fault not in known:
                 return f"{new.own_file}: {fault}"
-        if len(new.authorities.extended(new.authorities.chain_of(new.own))) == 1:
+        chain = new.authorities.extended(new.authorities.chain_of(new.own))
+        if len(chain) == 1 or (len(new.own) == 1 and not chain[1].is_valid_at(time.time())):
             for issuer in as_sent(self.own)[1:2]:
                 if new.authorities.links(new.own[0], issuer):
                     return f"{new.own_file}: the authority {issuer.name[:64]!r} is missing after the certificate"
@@ -102,6 +117,32 @@ class Reloads:
 
     def _look(self) -> list[_Stamp]:
         return [_stamp(file) for file in self._files if file is not None]
+
+
+@lru_cache(FILES_CACHED_MAX)
+def readable_authorities(content: bytes) -> bytes:
+    """Returns the certificates of a CA file that OpenSSL can load, without any other content. Raises OSError."""
+    context, found = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), []
+    for block in _BLOCK.findall(content):
+        with contextlib.suppress(ssl.SSLError), as_file(block) as file:
+            context.load_verify_locations(file)
+            found.append(block + b"\n")
+    return b"".join(found)
+
+
+@contextlib.contextmanager
+def as_file(content: bytes) -> Iterator[Path]:
+    """Yields a temporary file, as Python loads keys, chains and trust settings only from files. Raises OSError."""
+    with contextlib.ExitStack() as stack:
+        # Containers often have no writable folder, so the file is in memory where that is possible.
+        if hasattr(os, "memfd_create") and _DESCRIPTORS.is_dir():
+            descriptor = os.memfd_create("certificates")
+            stack.callback(os.close, descriptor)
+            file = _DESCRIPTORS / str(descriptor)
+        else:
+            file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "certificates.pem")
+        file.write_bytes(content)
+        yield file
 
 
 def _stamp(file: File) -> _Stamp:

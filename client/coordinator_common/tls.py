@@ -9,6 +9,7 @@ import os
 import re
 import ssl
 from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -18,7 +19,7 @@ from coordinator_common import validation
 from coordinator_common.chains import Authorities, trust
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
 from coordinator_common.logs import log as _log
-from coordinator_common.reloading import Certificates, File, Reloads
+from coordinator_common.reloading import Certificates, File, Reloads, as_file, readable_authorities
 from coordinator_common.x509 import parse_pem
 
 if TYPE_CHECKING:
@@ -92,7 +93,7 @@ class CurrentContext:
         return self._current(force=False).files
 
     def get(self, force: bool = False) -> ssl.SSLContext:
-        """Returns the context for a new connection. If changed files are invalid, the previous ones stay in use.
+        """Returns the context for a new connection. Of changed files that are faulty, it has the usable parts.
 
         With `force`, the files are read again even if they look unchanged.
         """
@@ -113,8 +114,39 @@ class CurrentContext:
             _log.warning("the changed files of certificates can't be used yet: %s", error)
         if error:
             loaded = replace(self._loaded, reloads=reloads)
+            with suppress(InvalidArgument, OSError):
+                loaded = _with_usable_parts(tls, loaded)
         self._loaded = loaded
         return loaded
+
+
+def _with_usable_parts(tls: Tls, before: _Loaded) -> _Loaded:
+    """Takes the readable CAs of faulty files, and the new certificate if it is fit. Raises InvalidArgument or OSError."""
+    authorities, key, own = before.files
+    with ExitStack() as stack:
+
+        def held(content: bytes | None) -> Path | None:
+            return None if content is None else stack.enter_context(as_file(content))
+
+        def load(parts: Tls, files: tuple[bytes | None, ...]) -> _Loaded:
+            if files == before.files:
+                return before
+            context = _make_context(parts)
+            return (
+                before if before.reloads.disturbance() else _Loaded(before.reloads, files, context)
+            )
+
+        if tls.ca_file is not None:
+            with suppress(InvalidArgument):
+                found = readable_authorities(_read(tls.ca_file))
+                if found and found != readable_authorities(authorities or b""):
+                    authorities = found
+        tls = replace(tls, ca_file=held(authorities))
+        with suppress(InvalidArgument):
+            files = _read_files(tls)
+            if not _certificates(tls, before.files).objection_to(_certificates(tls, files)):
+                return load(tls, files)
+        return load(replace(tls, cert_file=held(own), key_file=held(key)), (authorities, key, own))
 
 
 @dataclass(frozen=True)

@@ -62,7 +62,7 @@ class Admission:
     ) -> None:
         """`before` is the `Admission` of the previously loaded files. Its record of the CAs in use is carried over."""
         self._authorities = contents.certificates.authorities
-        self._lists = contents.revocations
+        self.lists = contents.revocations
         self._revoked = revoked
         self._uses: dict[Certificate, _Use] = (
             before._uses_under(self._authorities) if before else {}
@@ -91,13 +91,13 @@ class Admission:
     def with_lists(self, lists: Revocations) -> Admission:
         """Returns a copy that also enforces the CRLs in `lists`, or `self` if they revoke nothing new."""
         stricter = copy.copy(self)
-        stricter._lists = self._lists.joined(lists)
-        return self if stricter._lists is self._lists else stricter
+        stricter.lists = self.lists.joined(lists)
+        return self if stricter.lists is self.lists else stricter
 
     @property
     def has_revocations(self) -> bool:
         """Whether there is anything to check: a revocation list, or a certificate that the cluster has revoked."""
-        return bool(self._revoked.ids or self._lists)
+        return bool(self._revoked.ids or self.lists)
 
     def authorities_in_use(self) -> list[Certificate]:
         """Returns the CAs in the chains of all connections that are open or were opened in the last 24 hours."""
@@ -181,7 +181,7 @@ class Admission:
         return ""
 
     def _revocation(self, chain: Chain) -> str:
-        if chain and (self._revoked.include(chain[0]) or self._lists.include(chain[0])):
+        if chain and (self._revoked.include(chain[0]) or self.lists.include(chain[0])):
             return Revoked(
                 f"its certificate {chain[0].name[:64]!r} (serial number {chain[0].serial:X}) is revoked"
             )
@@ -194,7 +194,7 @@ class Admission:
         return ""
 
     def _is_revoked(self, authority: Certificate) -> bool:
-        return self._lists.include(authority) or self._revoked.include_issuer(authority)
+        return self.lists.include(authority) or self._revoked.include_issuer(authority)
 
     def _is_reissued(self, authority: Certificate) -> bool:
         """Returns whether the CA file has a replacement for the CA certificate `authority`.

@@ -24,14 +24,25 @@ class Contents:
     """The contents of a node's certificate, key and CA files at one moment."""
 
     def __init__(
-        self, certificate: Path, key: Path, authorities: Path | None, purposes: Sequence[Purpose]
+        self,
+        certificate: Path,
+        key: Path,
+        authorities: Path | None,
+        purposes: Sequence[Purpose],
+        *,
+        pair: tuple[bytes, bytes] | None = None,
+        trust: tuple[bytes, Revocations] | None = None,
     ) -> None:
-        """Raises ConfigError if a file can't be read."""
+        """Raises ConfigError if a file can't be read.
+
+        `pair` is used in place of the files of the certificate and the key, and `trust` in place of the CA file.
+        """
         self.certificate_file, self.key_file, self.authorities_file = certificate, key, authorities
-        self.certificate_pem, self.key_pem = _read(certificate), _read(key)
-        self.authorities_pem, self.revocations = b"", Revocations()
-        if authorities is not None:
-            self.authorities_pem = _read(authorities)
+        self.pair_in_memory, self.authorities_in_memory = pair is not None, trust is not None
+        self.certificate_pem, self.key_pem = pair or (read_file(certificate), read_file(key))
+        self.authorities_pem, self.revocations = trust or (b"", Revocations())
+        if authorities is not None and trust is None:
+            self.authorities_pem = read_file(authorities)
             self.revocations = parse_revocations(self.authorities_pem, authorities)
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
@@ -51,11 +62,6 @@ class Contents:
         if len(own) != 1 or len(chain) == 1:
             return b""
         return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in chain).encode()
-
-
-def read_revocations(authorities: Path) -> Revocations:
-    """Reads only the revocation lists of a CA file. Raises ConfigError."""
-    return parse_revocations(_read(authorities), authorities)
 
 
 def _is_issued_by(
@@ -84,7 +90,8 @@ def _is_signed_by(certificate: Certificate, issuer: Certificate) -> bool:
     return False
 
 
-def _read(file: Path) -> bytes:
+def read_file(file: Path) -> bytes:
+    """Returns the content of a PEM file. Raises ConfigError."""
     try:
         # OpenSSL skips a byte-order mark, but gRPC does not.
         return file.read_bytes().removeprefix(codecs.BOM_UTF8)

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import ssl
-import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.mistakes import explain_authorities, explain_pair
 from coordinator.errors import ConfigError
 from coordinator_common.chains import trust
+from coordinator_common.reloading import as_file
 from coordinator_common.x509 import Certificate
 
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 _TRUSTED_FOR_CLIENTS = bytes.fromhex("300c300a06082b06010505070302")
 """OpenSSL's trust settings of a certificate (`X509_CERT_AUX`) in DER, allowing only client authentication."""
-_DESCRIPTORS = Path("/proc/self/fd")
 
 
 def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
@@ -37,7 +35,7 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
         # most clients connect just after the node restarts, and a restart invalidates all tickets. Without tickets, TLS
         # 1.3 can't resume sessions. TLS 1.2 still can, because Python can't turn off the session cache.
         context.num_tickets = 0
-    _load_certificate(context, contents.certificate_file, contents)
+    _load_certificate(context, contents)
     if contents.authorities_file is not None:
         _load_authorities(context, contents.authorities_file, contents)
     if chain := contents.completed_chain():
@@ -47,22 +45,28 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
 
 def check_pair(contents: Contents) -> None:
     """Raises ConfigError if the certificate or its key can't be loaded. The CA file, which may be long, is not read."""
-    _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), contents.certificate_file, contents)
+    _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), contents)
 
 
 def _prepare_chain(context: ssl.SSLContext, chain: bytes, contents: Contents) -> None:
     """Loads the node's complete chain, so that OpenSSL need not build and verify the chain in every handshake."""
     # If no temporary file can be created, handshakes are merely slower.
-    with contextlib.suppress(OSError), _as_file(chain) as file:
-        _load_certificate(context, file, contents)
+    with contextlib.suppress(OSError), as_file(chain) as file:
+        _load_certificate(context, contents, file)
 
 
-def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Contents) -> None:
-    """Loads a certificate and the node's key into a context. Raises ConfigError."""
-    key = contents.key_file
+def _load_certificate(
+    context: ssl.SSLContext, contents: Contents, chain: Path | None = None
+) -> None:
+    """Loads the node's key into a context, with its certificate or with `chain`. Raises ConfigError."""
+    certificate, key = contents.certificate_file, contents.key_file
     try:
-        # The empty password keeps OpenSSL from prompting on the terminal if the key is encrypted.
-        context.load_cert_chain(certificate, key, password="")
+        with contextlib.ExitStack() as stack:
+            if contents.pair_in_memory:
+                certificate = stack.enter_context(as_file(contents.certificate_pem))
+                key = stack.enter_context(as_file(contents.key_pem))
+            # The empty password keeps OpenSSL from prompting on the terminal if the key is encrypted.
+            context.load_cert_chain(chain or certificate, key, password="")
     except ssl.SSLError as error:
         raise ConfigError(explain_pair(contents, error)) from None
     except OSError as error:
@@ -80,7 +84,11 @@ def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Cont
     try:
         if verifies_roots:
             _mark_as_anchors(context, trusted.rootless)
-        trust(context, authorities)
+        if contents.authorities_in_memory:
+            with as_file(contents.authorities_pem) as file:
+                trust(context, file)
+        else:
+            trust(context, authorities)
     except ssl.SSLError:
         raise ConfigError(explain_authorities(contents, authorities)) from None
     except OSError as error:
@@ -103,23 +111,8 @@ def _mark_as_anchors(context: ssl.SSLContext, intermediates: Iterable[Certificat
         if each.is_authority and "client" in each.purposes_as_issuer
     ).replace(" CERTIFICATE-", " TRUSTED CERTIFICATE-")
     if marked:
-        with _as_file(marked.encode()) as file:
+        with as_file(marked.encode()) as file:
             context.load_verify_locations(file)
-
-
-@contextlib.contextmanager
-def _as_file(content: bytes) -> Iterator[Path]:
-    """Yields a temporary file, as Python loads chains and trust settings only from files. Raises OSError."""
-    with contextlib.ExitStack() as stack:
-        # Containers often have no writable folder, so the file is in memory where that is possible.
-        if hasattr(os, "memfd_create") and _DESCRIPTORS.is_dir():
-            descriptor = os.memfd_create("certificates")
-            stack.callback(os.close, descriptor)
-            file = _DESCRIPTORS / str(descriptor)
-        else:
-            file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "certificates.pem")
-        file.write_bytes(content)
-        yield file
 
 
 def explain(error: ssl.SSLError) -> str:

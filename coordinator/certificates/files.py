@@ -14,9 +14,10 @@ from typing import Generic, TypeVar
 import structlog
 
 from coordinator.certificates.admission import Admission, Revoked
-from coordinator.certificates.contents import Contents, read_revocations
+from coordinator.certificates.contents import Contents, read_file
 from coordinator.certificates.contexts import check_pair
 from coordinator.certificates.mistakes import ignored_content, wrong_intermediate
+from coordinator.certificates.revocation import readable_revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.certificates.validity import (
     DAY_S,
@@ -26,7 +27,7 @@ from coordinator.certificates.validity import (
 )
 from coordinator.errors import ConfigError
 from coordinator_common.chains import spell_time
-from coordinator_common.reloading import Reloads
+from coordinator_common.reloading import Reloads, readable_authorities
 from coordinator_common.x509 import Purpose
 
 T = TypeVar("T")
@@ -86,10 +87,10 @@ class Renewable(Generic[T]):
         return self._of_authorities.limited_by(self.admission.authorities_in_use())
 
     def renew(self, force: bool = False) -> bool:
-        """Reloads the files after a change or a failed reload, or if `force` is set. Returns whether `current` is new.
+        """Reloads the files after a change or a failed reload, or if `force` is set. Returns whether all were taken.
 
-        `current` is kept if the files can't be used, for instance while only some of them have been replaced. Even
-        then, `admission` is updated with any new revocations from the CA file. Any thread may call this method.
+        If the files are faulty, for instance while only some of them have been replaced, `current` and `admission`
+        still get their usable parts. Any thread may call this method.
         """
         with self._reloading:
             self._warn_of_expiry()
@@ -97,12 +98,13 @@ class Renewable(Generic[T]):
             if not self._reloads.begin(force):
                 return False
             try:
-                self._reload()
+                self._reload(self._read())
             except Exception as error:  # Catch everything, so that periodic reloads go on.
-                self._add_revocations()
+                with contextlib.suppress(Exception):
+                    self._take_usable_parts()
                 if self._reloads.end(str(error) or repr(error)) or force:
                     log.warning(
-                        "changed certificate files can't be used; the previous ones stay in use",
+                        "changed certificate files can't be used in full; only their usable parts are taken",
                         error=self._reloads.error,
                         setting=self._setting,
                         files=self._files,
@@ -125,8 +127,7 @@ class Renewable(Generic[T]):
         count = self.contents.revocations.count
         log.info(event, setting=self._setting, files=self._files, revocations=count)
 
-    def _reload(self) -> None:
-        contents = self._read()
+    def _reload(self, contents: Contents) -> None:
         check_pair(contents)
         # Refuse a CA file with content that OpenSSL would skip, unless the file in use has such content too. An
         # existing mistake must not block a renewal.
@@ -139,10 +140,22 @@ class Renewable(Generic[T]):
             raise ConfigError(f"the certificate in {contents.certificate_file} is revoked")
         if self._for_clients and (lockout := self._lockout_by(contents)):
             raise ConfigError(f"{lockout}; if you intend this, restart the node")
+        self._switch_to(contents, admission)
+
+    def _switch_to(self, contents: Contents, admission: Admission) -> None:
         made = self._make(contents)
         if disturbance := self._reloads.disturbance():
             raise ConfigError(disturbance)
         self._warn_of_lost_lists(contents)
+        old, new = (
+            each.certificates.authorities.certificates for each in (self.contents, contents)
+        )
+        if removed := sorted(each.name[:64] for each in {*old} - {*new}):
+            log.info(
+                "certificates of authorities are no longer trusted",
+                file=self._files[-1],
+                removed=removed,
+            )
         self._use(contents, made, admission)
 
     def _lockout_by(self, contents: Contents) -> str:
@@ -169,10 +182,29 @@ class Renewable(Generic[T]):
                     authority=each.name[:64],
                 )
 
-    def _add_revocations(self) -> None:
-        if (file := self.contents.authorities_file) is not None:
-            with contextlib.suppress(Exception):  # The caller reports the failed reload.
-                self.admission = self.admission.with_lists(read_revocations(file))
+    def _take_usable_parts(self) -> None:
+        """Takes the readable CAs and revocations of faulty files, and the new certificate if it is fit.
+
+        Earlier revocations stay in force, because their list may be the faulty part.
+        """
+        old, content = self.contents, b""
+        if old.authorities_file is None:
+            return
+        with contextlib.suppress(ConfigError):
+            content = read_file(old.authorities_file)
+        lists, _ = readable_revocations(content, old.authorities_file)
+        self.admission = self.admission.with_lists(lists)
+        before = readable_authorities(old.authorities_pem)
+        authorities = readable_authorities(content) or before
+        pair, trust = (old.certificate_pem, old.key_pem), (authorities, self.admission.lists)
+        with contextlib.suppress(ConfigError):
+            new = self._read(trust=trust)
+            if (new.certificate_pem, new.key_pem) != pair:
+                self._reload(new)
+                return
+        if authorities != before:
+            new = self._read(pair=pair, trust=trust)
+            self._switch_to(new, Admission(new, self._revoked, self.admission))
 
     @staticmethod
     def _is_revoked(contents: Contents, admission: Admission) -> bool:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from coordinator.errors import ConfigError
-from coordinator_common.x509 import Certificate, Name, parse_name
+from coordinator_common.x509 import Certificate, Name, first_value, parse_name, parse_pem
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -66,25 +67,39 @@ class Revocations:
         return bool(self._serials)
 
 
-@lru_cache(FILES_CACHED_MAX)
 def parse_revocations(content: bytes, authorities: Path) -> Revocations:
     """Parses the CRLs in `content`, which was read from the CA file `authorities`. Raises ConfigError."""
+    revocations, fault = readable_revocations(content, authorities)
+    if fault:
+        raise ConfigError(fault)
+    return revocations
+
+
+@lru_cache(FILES_CACHED_MAX)
+def readable_revocations(content: bytes, authorities: Path) -> tuple[Revocations, str]:
+    """Returns the valid CRLs of a CA file, and an error message if the file has others too."""
     found = LIST.findall(content)
     if not found:
-        return Revocations()
+        return Revocations(), ""
     from cryptography import x509  # slow to import
 
-    try:
-        lists = [x509.load_pem_x509_crl(each) for each in found]
-        issuers = x509.load_pem_x509_certificates(content)
-        for each in lists:
-            if not any(has_signed(issuer, each) for issuer in issuers):
-                raise ConfigError(
-                    f"{authorities} has a revocation list of {each.issuer.rfc4514_string()}, but not this authority"
-                )
-    except (ValueError, x509.InvalidVersion) as error:
-        raise ConfigError(f"can't read the revocation lists in {authorities}: {error}") from None
-    return Revocations(lists)
+    issuers, lists, fault = [], [], ""
+    for each in parse_pem(content):
+        with suppress(ValueError, x509.InvalidVersion):
+            issuers.append(x509.load_der_x509_certificate(first_value(each.der)))
+    for block in found:
+        try:
+            # A truncated list has no END line, so its block extends to the end of the next list.
+            listed = x509.load_pem_x509_crl(block[block.rindex(b"-----BEGIN") :])
+            if any(has_signed(issuer, listed) for issuer in issuers):
+                lists.append(listed)
+            else:
+                fault = f"{authorities} has a revocation list of {listed.issuer.rfc4514_string()}, but not this authority"
+            if block.count(b"-----BEGIN") > 1:
+                raise ValueError("one of them is truncated")
+        except (ValueError, x509.InvalidVersion) as error:
+            fault = f"can't read the revocation lists in {authorities}: {error}"
+    return Revocations(lists), fault
 
 
 def has_signed(issuer: x509.Certificate, listed: x509.CertificateRevocationList) -> bool:

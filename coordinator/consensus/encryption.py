@@ -81,7 +81,9 @@ class PeerTls:
         # The host name is not checked: a certificate contains the member's name instead, because a member's address may
         # change.
         made.client.check_hostname = False
-        self._check_own_certificate(made, contents)
+        # The certificate in use is not checked again, so that even its own CA can be removed.
+        if not contents.pair_in_memory:
+            self._check_own_certificate(made, contents)
         return made
 
     def _check_own_certificate(self, contexts: _Contexts, contents: Contents) -> None:

@@ -159,7 +159,7 @@ class Encryption:
         return self._current.admission.has_revocations
 
     def renew(self, force: bool = False) -> bool:
-        """Reloads changed files, and returns whether it did. If they are unusable, the old contents stay in use."""
+        """Reloads changed files, and returns whether all could be used. See `Renewable.renew`."""
         before = self._current.admission
         renewed = self._current.renew(force)
         if self._current.admission is not before:

@@ -537,8 +537,8 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
             "warning",
             member,
             f"{member} can't reload `{file.setting}` with its key and authorities: {file.reload_error}.",
-            f"Correct the files before the node restarts. For `{file.setting}`, it uses the previous ones, and keeps "
-            "trying. Its other port judges the files separately, and may have taken them.",
+            f"Correct the files before the node restarts. For `{file.setting}`, it takes only their usable parts, "
+            "and keeps trying. Its other port judges the files separately, and may have taken them.",
         )
     # Skip an expired certificate here, because `_certificates` reports it.
     if file.fault and now_s < file.expires_s:

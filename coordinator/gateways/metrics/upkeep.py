@@ -37,7 +37,7 @@ class UpkeepCollector(Collector):
         )
         failing = GaugeMetricFamily(
             "coordinator_certificate_reload_failing",
-            "Whether changed TLS files could not be loaded, so that the previous files stay in use. The label "
+            "Whether changed TLS files could not be loaded, so that only their usable parts are taken. The label "
             "`setting` names the certificate's setting, even if the fault is in its key file or CA file.",
             labels=["setting"],
         )

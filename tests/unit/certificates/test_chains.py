@@ -195,7 +195,7 @@ def test_a_root_with_trust_settings_keeps_its_constraints(tmp_path):
 def test_a_reload_fails_until_anchors_can_be_marked(tmp_path, monkeypatch):
     encryption = Encryption(*install(tmp_path, [NODE], PARTNER))
     install(tmp_path, [NODE], ROOT, OTHER, PARTNER)
-    monkeypatch.setattr(contexts, "_DESCRIPTORS", tmp_path / "missing")
+    monkeypatch.setattr(reloading, "_DESCRIPTORS", tmp_path / "missing")
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "later"))
     assert not encryption.renew() and encryption.validities[0].reload_error
     (tmp_path / "later").mkdir()
@@ -322,7 +322,7 @@ def test_the_library_trusts_an_intermediate_alone(tmp_path):
 def test_a_node_completes_its_chain_with_or_without_a_temporary_folder(
     tmp_path, monkeypatch, folder
 ):
-    monkeypatch.setattr(contexts, "_DESCRIPTORS", tmp_path / "missing")
+    monkeypatch.setattr(reloading, "_DESCRIPTORS", tmp_path / "missing")
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / folder))
     encryption = Encryption(*install(tmp_path, [ANN], OLD, POLICY, OURS))
     assert shake_hands(client_of(tmp_path, [ANN], ROOT), encryption)[0].version()
@@ -450,7 +450,7 @@ def reloads(request, tmp_path):
 
     def renew():
         contexts.append(current.get())
-        return contexts[-1] is not contexts[-2]
+        return contexts[-1] is not contexts[-2] and current.files[2] == files[0].read_bytes()
 
     return renew
 
@@ -466,11 +466,7 @@ UNUSABLE = {
         POLICY,
     ),
     "expired anchor": ([ANN], POLICY, OLD),
-    "only an early authority": ([ANN, OURS], Issued("Next CA", days=FUTURE)),
-    "old version of an authority": ([ANN, OURS], POLICY, Issued("Other CA", ROOT, EXPIRED)),
-    "early successor": ([ANN, OURS], POLICY, Issued("Next CA", days=FUTURE)),
     "lost link": ([ANN], POLICY, OTHER),
-    "no authority": ([ANN, OURS], EVE),
 }
 
 

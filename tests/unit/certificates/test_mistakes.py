@@ -65,7 +65,7 @@ def test_the_log_counts_revocations_and_misses_the_list_of_a_trusted_authority(
         assert not encryption.renew()
         install(tmp_path, [NODE], trusted)
         assert encryption.renew()
-    assert [each["revocations"] for each in lines if each["log_level"] == "info"] == [1, 0]
+    assert [each["revocations"] for each in lines if "revocations" in each] == [1, 0]
     assert [each["authority"] for each in lines if each["log_level"] == "warning"] == lost
 
 
