@@ -121,7 +121,7 @@ class CurrentContext:
 
 
 def _with_usable_parts(tls: Tls, before: _Loaded) -> _Loaded:
-    """Takes the readable CAs of faulty files, and the new certificate if it is fit. Raises InvalidArgument or OSError."""
+    """Takes the readable CAs of faulty files, and a fit new certificate. Raises InvalidArgument or OSError."""
     authorities, key, own = before.files
     with ExitStack() as stack:
 

@@ -94,7 +94,8 @@ def readable_revocations(content: bytes, authorities: Path) -> tuple[Revocations
             if any(has_signed(issuer, listed) for issuer in issuers):
                 lists.append(listed)
             else:
-                fault = f"{authorities} has a revocation list of {listed.issuer.rfc4514_string()}, but not this authority"
+                name = listed.issuer.rfc4514_string()
+                fault = f"{authorities} has a revocation list of {name}, but not this authority"
             if block.count(b"-----BEGIN") > 1:
                 raise ValueError("one of them is truncated")
         except (ValueError, x509.InvalidVersion) as error:

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import select
+import socket
+import socketserver
 import subprocess
-from contextlib import closing
+import threading
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
@@ -34,8 +38,6 @@ process.stdin.on("end", process.exit).resume();
 def cluster(tmp_path, monkeypatch):
     monkeypatch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
     monkeypatch.setenv("COORDINATOR_REFRESH_NETWORKS", "127.0.0.0/8")
-    # Raise the timeout. On a busy machine, a refresh takes longer than the default timeout, and would be retried.
-    monkeypatch.setenv("COORDINATOR_TIMING_WEBHOOK_REQUEST_MS", "60000")
     with closing(Cluster(tmp_path / "cluster")) as cluster:
         cluster.start(1)
         yield cluster
@@ -56,17 +58,35 @@ def test_express_gets_a_backlog_a_large_revision_and_a_large_value(cluster, tmp_
     assert log.read_text().split() == keys
 
 
-@pytest.mark.parametrize("trouble", ["busy", "management port"])
+@contextmanager
+def mapped(outer, inner):
+    """Forwards a port of 127.0.0.1 to a port of 127.0.0.2, as for a container."""
+
+    def forward(near, *_):
+        with suppress(OSError), socket.create_connection(("127.0.0.2", inner)) as far:
+            while data := (end := select.select([near, far], [], [])[0][0]).recv(65536):
+                (far if end is near else near).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", outer), forward) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("trouble", ["busy", "management port", "mapped port"])
 def test_a_spring_program_ends_up_with_the_current_settings(cluster, tmp_path, trouble):
     command = java(SPRING / "registered" / "Registered.java", "spring-registered")
-    node, (port, management) = f"http://{cluster.endpoints[0]}", find_free_ports(2)
+    node, (port, management, outer) = f"http://{cluster.endpoints[0]}", find_free_ports(3)
     options = [
-        "--server.address=127.0.0.1",
+        f"--server.address=127.0.0.{2 if trouble == 'mapped port' else 1}",
         f"--server.port={port}",
         "--spring.application.name=orders",
         f"--spring.config.import=configserver:{node}/spring",
         "--management.endpoints.web.exposure.include=refresh",
         f"--eureka.client.service-url.defaultZone={node}/eureka/",
+        "--eureka.client.healthcheck.enabled=true",
         "--eureka.instance.hostname=localhost",
         "--eureka.instance.ip-address=127.0.0.1",
         "--eureka.instance.metadata-map.refresh=/actuator/refresh",
@@ -76,19 +96,23 @@ def test_a_spring_program_ends_up_with_the_current_settings(cluster, tmp_path, t
             f"--management.server.port={management}",
             "--management.server.address=127.0.0.1",
         ]
+    if trouble == "mapped port":
+        options.append(f"--eureka.instance.non-secure-port={outer}")
+    listed = []
 
     def numbers():
         return re.findall(r"^number=(\d)$", log.read_text(), re.MULTILINE)
 
     def shown():
+        listed.append(any(each.healthy for each in client.instances("orders")))
         programs = json.loads(ask(f"{node}/api/v1/config/orders/programs")[2])["programs"]
         return [(each["current"], each.get("error")) for each in programs]
 
     def wait_current(number):
-        wait_until(lambda: number in numbers() and shown() == [(True, None)], 90, log.read_text)
+        wait_until(lambda: shown() == [(True, None)] and number in numbers(), 240, log.read_text)
 
     (tmp_path / "starting").touch()
-    with connect(cluster.endpoints) as client:
+    with connect(cluster.endpoints) as client, mapped(outer, port):
         client.put("/config/orders/default/number", "1")
         with running(command, tmp_path, *options) as (_, log):
             wait_until(numbers, START_S, log.read_text)
@@ -105,3 +129,4 @@ def test_a_spring_program_ends_up_with_the_current_settings(cluster, tmp_path, t
             wait_current("3")
             # Each refresh makes the program register again, which must not cause further refreshes.
             assert numbers() == ["1", "2", "3"]
+            assert all(listed[listed.index(True) :])

@@ -149,7 +149,7 @@ PACKAGES = {
         "aiohttp msgspec structlog coordinator_common.flags "
         "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
-    "gateways.eureka": allow(GATEWAY, "aiohttp msgspec"),
+    "gateways.eureka": allow(GATEWAY, "aiohttp msgspec structlog"),
     "http_framework": allow(
         f"net.http access.browsers access.logins audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_common.configuration.text coordinator_common.files.json_text",

@@ -9,12 +9,12 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.refreshes import record_key
 from coordinator.features.configuration.endpoints import ApplicationPath
 from coordinator.features.configuration.reading import read_keys
 from coordinator.features.configuration.refresh_records import (
     NO_KEYS,
-    read_record,
-    record_key,
+    Record,
     refreshed_instances,
 )
 from coordinator.http_framework.calls import HttpCall
@@ -132,7 +132,7 @@ class Programs:
 
     def _refreshed(self, instance: Instance, now: dict[str, Version]) -> RunningProgram:
         kv = self._system.state.get(record_key(instance.service, instance.id))
-        record = read_record(kv)
+        record = Record.read(kv)
         return RunningProgram(
             instance=instance.full_id,
             profiles=(),

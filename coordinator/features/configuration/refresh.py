@@ -2,35 +2,31 @@
 
 An instance of a service gets these requests if its metadata has the entry `refresh`, whose value is the request's path.
 The leader sends requests to each such instance until the instance has accepted a request for the current configuration.
-A new instance is refreshed too, because it may have read its configuration long before it registered.
+A program reads its configuration before it registers, so a new instance may have missed a change of the last `START_S`.
 
-A refresh makes Spring's Eureka client cancel its registration and register again. If the instance then counted as new,
-each refresh would cause another. So when an instance deregisters, the request in progress continues, and the record of
-its last refresh is kept for a while.
+A refresh makes Spring's Eureka client cancel its registration and register again. So the instances of a service take
+turns, and the last one stays listed (`catalog/refreshes.py`). When an instance deregisters, the request in progress
+continues and its record is kept for a while, or each refresh would cause another.
 """
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import ExitStack, asynccontextmanager, suppress
+from weakref import WeakValueDictionary
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.reading.subscriptions import EVERY, Step
+from coordinator.catalog.refreshes import PATH, RECORDS, record_key
 from coordinator.errors import RequestError
-from coordinator.features.configuration.refresh_records import (
-    PATH,
-    RECORDS,
-    Record,
-    read_record,
-    record_key,
-    url_of,
-)
+from coordinator.features.configuration.refresh_records import Record, urls_of, uses_eureka
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
@@ -42,7 +38,7 @@ from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.plugins.interface import Background, Host
 from coordinator.settings.core import Settings
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
-from coordinator.state.model import SYSTEM
+from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
 from coordinator_common.check_definitions import InvalidCheck
@@ -53,8 +49,14 @@ from coordinator_common.webhook_keys import parse_url
 RETRY_S = 1.0
 """The pause after the first failure. It doubles with each further failure, up to `RETRY_S_MAX`."""
 RETRY_S_MAX = 10.0
-PATIENCE_MAX = 6
-"""The timeout of a refresh grows with each failed attempt, up to this multiple of `webhook_request_ms`."""
+PATIENCE = 6
+"""The timeout of a refresh, as a multiple of `webhook_request_ms`."""
+START_S = 300.0
+"""The longest time that a program is expected to take from reading its configuration to registering."""
+ROUNDS = 3
+"""At most one in this many healthy instances of a service has its turn at a time, but at least one instance."""
+SETTLE_S = 1.0
+"""The time that a Eureka client gets to report its status after it has answered a refresh."""
 KEEP_S = 120.0
 """How long the record of an instance's last refresh is kept after the instance has deregistered."""
 CONCURRENT_MAX = 16
@@ -116,6 +118,18 @@ class Versions:
             del self._changed[next(iter(self._changed))]
         return {SHARED} if isinstance(update, Snapshot) else set(services.values())
 
+    def note_deleted(self, deleted: Iterable[KeyValue]) -> None:
+        """Takes into account the deletes from before the watch began, which its snapshot does not show."""
+        for kv in deleted:
+            if (place := place_of(kv.key)) is not None:
+                service = portable_service(place.application)
+                self._changed[service] = max(self._changed.get(service, 0), kv.mod_revision)
+
+    def last_change(self, service: str) -> int:
+        """Returns the revision of the last known change to the configuration of a service, or 0."""
+        written = (each.revision for each in self.of(service).values())
+        return max(self._changed.get(SHARED, 0), self._changed.get(service, 0), *written)
+
     def of(self, service: str) -> dict[str, Version]:
         """Returns the versions that the programs of a service should have, by application."""
         return self._versions.get(SHARED, {}) | self._versions.get(service, {})
@@ -123,8 +137,7 @@ class Versions:
     def changed_since(self, record: Record, service: str) -> bool:
         """Returns whether the configuration of a service has changed since the refresh that `record` describes."""
         # Also compare revisions, because the versions alone don't show that a key was created and deleted again.
-        changed = max(self._changed.get(name, 0) for name in (SHARED, service))
-        return record.versions != self.of(service) or record.revision < changed
+        return record.versions != self.of(service) or record.revision < self.last_change(service)
 
 
 class Refresher:
@@ -133,7 +146,8 @@ class Refresher:
     def __init__(self, node: Node, services: CheckedServices, settings: Settings) -> None:
         self._node = node
         self._services = services
-        self._timeout_s = settings.of(WebhookSettings).webhook_request_ms / 1000
+        self._turn_s = settings.of(WebhookSettings).webhook_request_ms / 1000
+        self._timeout_s = PATIENCE * self._turn_s
         self._resolver = Resolver(
             WebhookNetworks(settings.of(RefreshSettings).refresh_networks), "refreshes"
         )
@@ -141,6 +155,7 @@ class Refresher:
         # Retries have their own concurrency limit, so that hanging programs don't keep delaying other programs.
         self._turns = asyncio.Semaphore(CONCURRENT_MAX)
         self._retry_turns = asyncio.Semaphore(CONCURRENT_MAX)
+        self._service_turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._wakes: dict[tuple[str, str], asyncio.Event] = {}
         """Maps `(service, instance id)` to the event that wakes the instance's `_keep_current` task."""
 
@@ -151,9 +166,13 @@ class Refresher:
         background.task("refresh: send", self._send, leader_only=True)
 
     async def _follow(self) -> None:
-        with follow_prefix(self._node, with_prefix(ROOT.encode()), snapshot=True) as documents:
+        keys = with_prefix(ROOT.encode())
+        with follow_prefix(self._node, keys, snapshot=True) as documents:
             while True:
-                changed = self._versions.note(await documents.next())
+                changed = self._versions.note(update := await documents.next())
+                if isinstance(update, Reload):
+                    deleted = self._node.state.deletions(keys, DELETED_MAX)
+                    self._versions.note_deleted(kv for kv, _ in deleted)
                 for (service, _), wake in self._wakes.items():
                     if service in changed or SHARED in changed:
                         wake.set()
@@ -192,10 +211,15 @@ class Refresher:
     async def _keep_current(self, service: str, id: str) -> None:
         """Refreshes a program whenever its configuration is outdated, until it has been unregistered for `KEEP_S`."""
         key, wake = record_key(service, id), self._wakes[service, id]
-        record, failures = read_record(self._node.state.get(key)), 0
+        loop = asyncio.get_running_loop()
+        record, failures = Record.read(self._node.state.get(key)), 0
+        # Let a request of the previous leader finish, as overlapping refreshes can leave a Eureka client DOWN.
+        await asyncio.sleep(
+            min(record.until_ms / 1000 - self._node.clock.now_s(), 2 * self._turn_s)
+        )
         while True:
             wake.clear()
-            if self._instance(service, id) is None:
+            if (instance := self._instance(service, id)) is None:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(KEEP_S):
                         await wake.wait()
@@ -205,41 +229,87 @@ class Refresher:
                         del self._wakes[service, id]
                         return
                 continue
-            async with self._retry_turns if failures else self._turns:
-                record = await self._refresh(service, id, record, failures)
-            saved = record == read_record(self._node.state.get(key))
-            saved = saved or await self._write(Put(key, msgspec.json.encode(record)))
-            if saved and not record.error:
-                failures = 0
+            took_s, versions = 0.0, self._versions.of(service)
+            if not self._versions.complete:
+                await wake.wait()
+                continue
+            if self._versions.changed_since(record, service) or not record.covers(
+                instance, versions
+            ):
+                if self._may_have_missed(instance, record):
+                    async with self._turn(instance, failures):
+                        instance = self._instance(service, id)
+                        if instance is None or not self._versions.complete:
+                            continue
+                        began_s = loop.time()
+                        record = await self._refresh(instance, record)
+                        took_s = loop.time() - began_s
+                        if await self._save(key, record) and not record.error:
+                            await self._await_return(instance, wake)
+                            failures = 0
+                            continue
+                else:
+                    record = Record("", versions, self._node.state.revision)
+            if await self._save(key, record) and not record.error:
                 await wake.wait()
             else:
-                await asyncio.sleep(min(RETRY_S * (1 << min(failures, 30)), RETRY_S_MAX))
+                # The pause is at least as long as the failed attempt, on which the program may still be working.
+                await asyncio.sleep(
+                    max(took_s, min(RETRY_S * (1 << min(failures, 30)), RETRY_S_MAX))
+                )
                 failures += 1
+
+    def _may_have_missed(self, instance: Instance, record: Record) -> bool:
+        """Returns whether an instance that `record` does not cover may have started before the last change."""
+        if record.error or (
+            record.revision and self._versions.changed_since(record, instance.service)
+        ):
+            return True
+        age_ms, changed = self._node.ages.age_ms, self._versions.last_change(instance.service)
+        registered = instance.mod_revision if record.revision else instance.create_revision
+        return age_ms(changed) - age_ms(registered) < START_S * 1000
+
+    @asynccontextmanager
+    async def _turn(self, instance: Instance, failures: int) -> AsyncIterator[None]:
+        """Waits until an instance may be refreshed. Its turn ends with the block, or after `webhook_request_ms`."""
+        limits = [self._retry_turns if failures else self._turns]
+        if instance.healthy:
+            if (turns := self._service_turns.get(instance.service)) is None:
+                healthy = sum(each.healthy for each in self._services.service(instance.service))
+                turns = asyncio.Semaphore(max(1, healthy // ROUNDS))
+                self._service_turns[instance.service] = turns
+            limits.insert(0, turns)
+        with ExitStack() as held:
+            for limit in limits:
+                await limit.acquire()
+                held.callback(limit.release)
+            held.callback(asyncio.get_running_loop().call_later(self._turn_s, held.close).cancel)
+            yield
+
+    async def _await_return(self, before: Instance, wake: asyncio.Event) -> None:
+        """Waits until a refreshed instance is as healthy as `before`, for at most `webhook_request_ms`."""
+        if uses_eureka(before):
+            await asyncio.sleep(SETTLE_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._turn_s):
+                while before.healthy and not (
+                    (now := self._instance(before.service, before.id)) and now.healthy
+                ):
+                    wake.clear()
+                    await wake.wait()
 
     def _instance(self, service: str, id: str) -> Instance | None:
         found = self._services.instance(service, id)
         return found if found is not None and PATH in found.metadata else None
 
-    async def _refresh(self, service: str, id: str, record: Record, failures: int) -> Record:
-        """Sends one refresh request if the program's configuration is outdated.
-
-        Returns the record of the program's last refresh, updated with the outcome of this request.
-        """
-        instance, versions = self._instance(service, id), self._versions.of(service)
-        if instance is None or not self._versions.complete:
-            return record
+    async def _refresh(self, instance: Instance, record: Record) -> Record:
+        """Makes one attempt to refresh a program. Returns its record, updated with the outcome."""
+        service, id = instance.service, instance.id
+        versions, revision = self._versions.of(service), self._node.state.revision
         changed = self._versions.changed_since(record, service)
-        if not changed and record.covers(instance, versions):
-            return record
-        url, revision = url_of(instance), self._node.state.revision
-        timeout_s = self._timeout_s * min(failures + 1, PATIENCE_MAX)
         try:
-            sender = Sender(parse_url(url), b"", self._resolver, timeout_s)
-            try:
-                await sender.send(secrets.token_hex(8), b"{}")
-            finally:
-                await sender.close()
-        except (InvalidCheck, NotDelivered) as error:
+            url = await self._request(instance, record)
+        except NotDelivered as error:
             if not record.error:
                 log.warning(
                     "a program could not be told that its configuration has changed",
@@ -247,14 +317,48 @@ class Refresher:
                     instance=id,
                     reason=str(error),
                 )
-            return msgspec.structs.replace(record, error=str(error))
+            return replace(record, error=str(error), until_ms=0)
+        log.info("refreshed a program", service=service, instance=id)
         # If the instance registers again later, it may be a new process that needs a refresh too. To detect that,
         # record the revision of the current registration. But a refresh can itself cause a new registration, which
         # could lead to an endless loop. So record the revision only for the first refresh after a configuration change,
         # and only if the registration did not change during the request.
         after = self._instance(service, id)
         lasted = after is not None and after.mod_revision == instance.mod_revision
-        return Record(url, versions, revision, instance.mod_revision if changed and lasted else 0)
+        registration = instance.mod_revision if changed and lasted else 0
+        accepted_ms = self._node.clock.now_ms() if uses_eureka(instance) else 0
+        return Record(url, versions, revision, registration, accepted_ms=accepted_ms)
+
+    async def _request(self, instance: Instance, record: Record) -> str:
+        """Tries the URLs of an instance, and returns the one that accepted the request. Raises NotDelivered."""
+        errors = []
+        for url in urls_of(instance):
+            if uses_eureka(instance) and instance.healthy:
+                until_ms = self._node.clock.now_ms() + int(self._timeout_s * 1000)
+                await self._save(
+                    record_key(instance.service, instance.id), replace(record, until_ms=until_ms)
+                )
+            try:
+                sender = Sender(parse_url(url), b"", self._resolver, self._timeout_s)
+                try:
+                    await sender.send(secrets.token_hex(8), b"{}")
+                finally:
+                    await sender.close()
+                return url
+            except InvalidCheck as error:
+                errors.append(str(error))
+            except NotDelivered as error:
+                errors.append(str(error))
+                # A program that is slow, busy or restarting has not moved its endpoint to another port.
+                busy = (error.timed_out or error.status == 503) and not record.url
+                if busy or (url == record.url and not 300 <= error.status < 500):
+                    break
+        raise NotDelivered("; at management.port: ".join(errors))
+
+    async def _save(self, key: bytes, record: Record) -> bool:
+        """Stores a record if it has changed, and returns whether it is stored."""
+        stored = Record.read(self._node.state.get(key))
+        return record == stored or await self._write(Put(key, msgspec.json.encode(record)))
 
     async def _write(self, operation: Put | DeleteRange) -> bool:
         """Proposes a write, and returns whether it was applied."""

@@ -6,10 +6,13 @@ import re
 from functools import partial
 from urllib.parse import unquote
 
+import structlog
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.catalog.instances import portable_service
+from coordinator.catalog import refreshes
+from coordinator.catalog.encoding import definition_key
+from coordinator.catalog.instances import portable_id, portable_service
 from coordinator.catalog.interface import CLUSTER_ID, PARTIAL_VIEW
 from coordinator.catalog.reading.audience import NO_PROXIES, Audience
 from coordinator.catalog.reading.subscriptions import EVERY
@@ -19,10 +22,11 @@ from coordinator.gateways.eureka.formats import JSON, XML
 from coordinator.gateways.eureka.registry import Question, Registry
 from coordinator.gateways.eureka.reports import BODY_SIZE_BYTES_MAX, read_number, read_report
 from coordinator.gateways.eureka.settings import EurekaSettings
-from coordinator.gateways.eureka.statuses import STATES
+from coordinator.gateways.eureka.statuses import DOWN, STARTING, STATES
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.naming import is_loopback
-from coordinator.plugins.interface import Caller, Host, Site
+from coordinator.plugins.interface import Caller, Host, Site, User
+from coordinator.state.commands import DeleteRange, Selector
 from coordinator.state.model import SYSTEM, Access
 
 PREFIX = "/eureka"
@@ -30,11 +34,13 @@ PREFIX = "/eureka"
 _GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 _STATUS_OF_REASON = {"BODY_TOO_LARGE": 413, "TOO_SLOW": 408}
 
+log = structlog.get_logger()
+
 
 def setup(host: Host) -> None:
     """Serves Eureka's clients."""
     settings = host.settings.of(EurekaSettings)
-    api = EurekaApi(Registry(host.acting_as(SYSTEM)), settings)
+    api = EurekaApi(host.acting_as(SYSTEM), settings)
     sites = [host.http(_failure)]
     if settings.eureka_address:
         sites.append(host.http(_failure, address="eureka_address", limit="eureka_connections_max"))
@@ -54,8 +60,9 @@ def _failure(error: RequestError, request: web.Request) -> web.Response:
 class EurekaApi:
     """Answers requests below `/eureka` and `/eureka/v2`."""
 
-    def __init__(self, registry: Registry, settings: EurekaSettings) -> None:
-        self._registry = registry
+    def __init__(self, system: User, settings: EurekaSettings) -> None:
+        self._system = system
+        self._registry = Registry(system)
         self._settings = settings
 
     async def answer(self, site: Site, request: web.Request, caller: Caller) -> web.Response:
@@ -85,10 +92,13 @@ class EurekaApi:
                 report = read_report(
                     await _body_of(site, request), app.upper(), node.clock.now_ms()
                 )
-                await leases.register(node, report, self._probing(caller), deadline)
+                leaves = report.standing.status in (DOWN, STARTING)
+                if not (leaves and await self._keeps(caller, report.app, report.id, late=True)):
+                    await leases.register(node, report, self._probing(caller), deadline)
                 return web.Response(status=204)
             case "DELETE", "apps", app, id:
-                await leases.cancel(node, app.upper(), id, deadline)
+                if not await self._keeps(caller, app.upper(), id, late=False):
+                    await leases.cancel(node, app.upper(), id, deadline)
             case "PUT", "apps", app, id, "status":
                 await leases.override(node, app.upper(), id, _status(request), deadline)
             case "DELETE", "apps", app, id, "status":
@@ -100,6 +110,32 @@ class EurekaApi:
             case _:
                 raise _no_such_path()
         return web.Response()
+
+    async def _keeps(self, caller: Caller, app: str, id: str, *, late: bool) -> bool:
+        """Returns whether to ignore that an instance leaves, because a refresh would take its whole service away.
+
+        If the program has really stopped, its lease expires. If it is really DOWN, its next heartbeat is answered with
+        404 because of the newer `lastDirtyTimestamp`, and it reports its status again.
+        """
+        node, catalog = self._system.node, self._system.catalog
+        names = portable_service(app), portable_id(id)
+        if (
+            instance := catalog.instance(*names)
+        ) is None or refreshes.PATH not in instance.metadata:
+            return False
+        caller.node.require(DeleteRange(Selector(definition_key(app, id))))
+        deadline = node.timing.deadline()
+        await node.read(local=False, min_revision=0, deadline=deadline)
+        await catalog.reach(node.state.revision, deadline)
+        instance = catalog.instance(*names)
+        if instance is None or not refreshes.must_stay(node, catalog, instance, late=late):
+            return False
+        log.info(
+            "an instance stays listed during its refresh",
+            service=instance.service,
+            instance=instance.id,
+        )
+        return True
 
     async def _read(self, request: web.Request, caller: Caller, question: Question) -> web.Response:
         format = JSON if "json" in request.headers.get(hdrs.ACCEPT, "") else XML

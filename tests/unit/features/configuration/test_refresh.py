@@ -10,8 +10,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 from aiohttp import web
 
+from coordinator.catalog.refreshes import record_key
 from coordinator.features.configuration import refresh
-from coordinator.features.configuration.refresh_records import Record, read_record, record_key
+from coordinator.features.configuration.refresh_records import Record
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.settings.core import Settings
 from coordinator.state.commands import DeleteRange, Put, Selector, Write
@@ -110,7 +111,7 @@ async def delete(bus: Bus, key: str) -> None:
 
 
 def record_of(bus: Bus) -> Record:
-    return read_record(bus.nodes[0].state.get(record_key("orders", "a")))
+    return Record.read(bus.nodes[0].state.get(record_key("orders", "a")))
 
 
 @pytest.mark.parametrize("deleted", [False, True])
