@@ -537,7 +537,7 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
             "warning",
             member,
             f"{member} can't reload `{file.setting}` with its key and authorities: {file.reload_error}.",
-            f"Correct the files before the node restarts. For `{file.setting}`, it takes only their usable parts, "
+            f"Correct the files before the node restarts. For `{file.setting}`, it uses only their sound parts, "
             "and keeps trying. Its other port judges the files separately, and may have taken them.",
         )
     # Skip an expired certificate here, because `_certificates` reports it.

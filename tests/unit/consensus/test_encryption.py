@@ -340,14 +340,14 @@ def test_certificates_created_by_openssl_are_accepted(tmp_path):
     assert PeerTls("n1", *ours.issue("host", uri="coordinator://member/n1"), ours.file).required
 
 
-def test_unusable_files_leave_the_old_certificates_in_use(tmp_path, stranger_authority):
+def test_a_reload_fails_while_the_members_own_authority_is_missing(tmp_path, stranger_authority):
     ours = Authority(tmp_path)
     files = ours.certify("node", "n1")
     tls = PeerTls("n1", *files, ours.file)
     before, content = tls._contexts.current, ours.file.read_bytes()
     # This authority did not sign the member's own certificate.
     ours.file.write_bytes(stranger_authority.file.read_bytes())
-    assert not tls.renew() and tls._contexts.current is before
+    assert not tls.renew() and "would refuse" in tls.validities[0].reload_error
     ours.file.write_bytes(content + stranger_authority.file.read_bytes())
     assert tls.renew() and tls._contexts.current is not before
     assert not tls.renew()

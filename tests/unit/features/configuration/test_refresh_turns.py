@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import AsyncExitStack
 
 import aiohttp
@@ -217,3 +218,24 @@ async def test_a_request_that_no_leader_finishes_keeps_no_instance_after_its_tim
         await put(scene.bus, key, f'{{"until_ms": {scene.bus.nodes[0].clock.now_ms() + left_ms}}}')
         await program.cancel()
         assert await scene.healthy() == healthy
+
+
+async def test_a_record_of_0_6_0_spares_its_program_a_refresh(scene):
+    announced = await scene.stack.enter_async_context(Program().running())
+    known, new = (
+        await scene.program(**{"management.port": str(announced.port)}),
+        await scene.program(),
+    )
+    await scene.change()
+    revision = scene.bus.nodes[0].state.revision
+    record = {
+        "url": f"http://127.0.0.1:{announced.port}/r",
+        "versions": {"orders": {"revision": revision, "keys": 1}},
+        "revision": revision,
+    }
+    await put(
+        scene.bus, refreshes.record_key("orders", f"i{known.port}").decode(), json.dumps(record)
+    )
+    await scene.begin_refreshes()
+    await until(new.is_current)
+    assert not known.count and announced.paths.empty()
