@@ -47,6 +47,7 @@ BOUNDS = (
     "node.reads.snapshot_downloads.INDICES_MAX",
     "node.sessions.deadlines.PART_SESSIONS",
     "node.sessions.disruptions.FEW_STREAMS",
+    "node.sessions.disruptions.WAIT_S_MAX",
     "node.sessions.explanations.KEPT_MAX",
     "state.ended_ttls.REMEMBERED_MAX",
 )

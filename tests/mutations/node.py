@@ -375,9 +375,9 @@ SESSIONS = [
     ),
     of_node(
         "a-new-leader-learns-the-routes",
-        "sessions/attachments",
-        "        self._expirer.reports.renewed_before(member, message.renewed)\n",
-        "",
+        "sessions/expirer",
+        "if report.renewed:",
+        "if False:",
         "extensions",
     ),
     of_node(
@@ -431,9 +431,9 @@ SESSIONS = [
     ),
     of_node(
         "a-new-leader-learns-of-open-streams",
-        "sessions/attachments",
-        "        self._expirer.reports.still_attached(message.open)\n",
-        "",
+        "sessions/expirer",
+        "if report.open:",
+        "if False:",
         "sessions",
     ),
     of_node(

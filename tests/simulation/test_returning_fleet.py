@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.node.messages import NOT_ATTACHED
-from coordinator.node.sessions import deadlines, disruptions
+from coordinator.node.sessions import disruptions
 from coordinator.node.sessions.disruptions import GAP_S_MAX
 from coordinator.state.commands import SessionOpen
 from tests.simulation.chance import chance_of
@@ -40,9 +40,9 @@ class Fleet:
         self.renewing = asyncio.create_task(self.keep_renewing())
         await asyncio.sleep(self.chance.uniform(0.1, 1.5))
 
-    async def become_regular(self):
-        """Waits until the leader knows that the programs renew punctually."""
-        await asyncio.sleep(TTL_S)
+    async def pass_probation(self):
+        """Waits until the leader knows that the programs renew punctually. With streams, it sees them reconnect."""
+        await asyncio.sleep(0 if self.streams else TTL_S)
 
     def connect(self, *ids):
         self.connected |= dict.fromkeys(ids, 0)
@@ -103,7 +103,7 @@ async def leader_dies(fleet):
 
 
 async def their_node_dies(fleet):
-    await fleet.become_regular()
+    await fleet.pass_probation()
     fleet.connected.clear()
     fleet.world.hosts.kill(fleet.host, power=False)
     fleet.host = fleet.leader
@@ -115,7 +115,7 @@ async def proxy_restarts(fleet):
 
 
 async def proxy_vanishes(fleet):
-    await fleet.become_regular()
+    await fleet.pass_probation()
     fleet.connected.clear()
 
 
@@ -218,7 +218,6 @@ def test_a_crash_is_seen_on_time_while_other_clients_return():
     async def work(world):
         fleet = Fleet(world, 1)
         await fleet.start()
-        await fleet.become_regular()
         fleet.connected = {DEAD: fleet.connected[DEAD]}
         await asyncio.sleep(0.6 * TTL_S)
         fleet.break_stream(DEAD)
@@ -229,7 +228,7 @@ def test_a_crash_is_seen_on_time_while_other_clients_return():
 
 
 def test_the_wait_is_bounded(monkeypatch):
-    monkeypatch.setattr(deadlines, "WAIT_S_MAX", 10.0 - GRACE_S)
+    monkeypatch.setattr(disruptions, "WAIT_S_MAX", 10.0)
 
     async def work(world):
         fleet = Fleet(world, 1)

@@ -28,6 +28,8 @@ PERIODS_MAX = 512
 
 STORM_CLIENTS_MIN = 100
 """The number of clients that makes a reconnect storm. Fewer clients may all reconnect at once, without jitter."""
+COUNT_S = 1.0
+"""How often the clients are counted, to notice when `STORM_CLIENTS_MIN` of them leave at once."""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
@@ -51,7 +53,9 @@ class Load:
         self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._left_at = self._outage_ended_at = -math.inf
         self._ticked_at = math.inf
-        self._stall_ended_at = -math.inf
+        self._stall_ended_at = self._counted_at = -math.inf
+        self._counted = 0
+        """The number of clients at `_counted_at`."""
 
     @property
     def spread_ms(self) -> int:
@@ -60,6 +64,11 @@ class Load:
         return 0 if count < STORM_CLIENTS_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
     def _tick(self, now: float, delay_s: float, next_at: float) -> None:
+        clients = self.connections()
+        if self._counted - clients >= STORM_CLIENTS_MIN:
+            self._left_at = now
+        if now - self._counted_at >= COUNT_S:
+            self._counted_at, self._counted = now, clients
         if self._ticked_at < now:
             if self.backlog() >= BACKLOG_MIN:
                 self._add_lag(self._ticked_at, now)
@@ -118,7 +127,8 @@ class Load:
     def left_at(self, now: float) -> float:
         """Returns the last time at which clients may have left this member for other members.
 
-        Clients may leave after a pause, and while this member refuses them.
+        Clients may leave after a pause, and while this member refuses them. They are also assumed to leave when many of
+        them disconnect at once.
         """
         self._lateness.measure(now)
         return self._left_at

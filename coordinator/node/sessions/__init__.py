@@ -23,7 +23,7 @@ How a session expires, on the leader:
 
 The other modules handle special cases:
 
-- `attachments`, `reports` and `streams` end a session before its TTL if its client's connection breaks, and the session
+- `attachments` and `streams` end a session before its TTL if its client's connection breaks, and the session
   has a disconnect grace (a shorter period for which the session survives without a connection).
 - `disruptions` keeps sessions beyond their TTL while the clients that an outage has disconnected keep returning.
 - `silences` tells the next leader how long sessions have had no keep-alive, so that elections don't restart their TTLs.

@@ -166,9 +166,7 @@ class Attachments:
         """Handles a member's report. A member that does not lead only reads which streaming calls have ended."""
         for session_id in message.ended:
             self._announce_end(session_id)
-        self._expirer.reports.renewed_before(member, message.renewed)
-        self._expirer.reports.still_attached(message.open)
-        self._expirer.reports.connection_lost(message.attachments)
+        self._expirer.reported(member, message)
 
     def _drop_old(self, now: float) -> None:
         while self._broken and self._broken[0][0] < now - KEEP_S:

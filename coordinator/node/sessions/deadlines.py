@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, WAIT_S_MAX, Disruptions
+from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, Disruptions
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.policy import Silence
 from coordinator.node.sessions.silences import SilenceNotes
@@ -109,7 +109,8 @@ class Deadlines:
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
         # If several sessions are silent, the previous leader may have been waiting for their return.
-        self.disruptions.restarted(now, disrupted=outage or len(silent_s) > FEW_SESSIONS)
+        if outage or len(silent_s) > FEW_SESSIONS:
+            self.disruptions.add(now)
         self.run(self._adopt_all())
 
     def opened(self, session: Session, member: int, now: float) -> None:
@@ -128,7 +129,7 @@ class Deadlines:
             self.ends[session.id],
             session.ttl_ms / 1000,
             now,
-            reconnected=self._has_reconnected(session.id, number, now),
+            reconnected=self._has_reconnected(session, number, now),
         )
         self.ends[session.id] = now + session.ttl_ms / 1000
         self._extended.discard(session.id)
@@ -138,12 +139,13 @@ class Deadlines:
             self._routes[session.id] = Route(member, True, now + roams_s if roams_s else -math.inf)
         return self._streams.renewed(session, number, member, self.term)
 
-    def _has_reconnected(self, session_id: int, number: int, now: float) -> bool:
-        """Returns whether a keep-alive comes on a stream that replaces one that broke, or that an outage has ended."""
+    def _has_reconnected(self, session: Session, number: int, now: float) -> bool:
+        """Returns whether a keep-alive comes on a stream that replaces one that failed, or that an outage has ended."""
         # Some clients open a new stream for each keep-alive. So a new stream is taken as a reconnection only in the
-        # first seconds after all deadlines were started.
+        # first seconds after all deadlines were started, or if the session has a grace, which needs a lasting stream.
         restarting = now < self.started_at + GAP_S_MAX
-        return self._streams.is_lost(session_id) or (number == 0 and restarting)
+        tied = session.disconnect_grace_ms is not None and self._streams.number_of(session.id) > 0
+        return self._streams.is_lost(session.id) or (number == 0 and (restarting or tied))
 
     def renewed_before(self, member: int, ids: Iterable[int]) -> Job:
         """A job that records `member` as the route of sessions that an earlier leader renewed through that member."""
@@ -271,7 +273,7 @@ class Deadlines:
         self.notes.restart()
         self.restarted_at = now
         self._extended.clear()
-        self.disruptions.restarted(now, disrupted=True)
+        self.disruptions.add(now)
 
     def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
@@ -301,15 +303,18 @@ class Deadlines:
 
     def awaited_until(self, session_id: int, extensions: Extensions) -> float:
         """Returns until when a session is kept beyond `end_of`, as others are returning; else minus infinity."""
-        session, disruptions = self.renewable(session_id), self.disruptions
-        if session is None or not disruptions.covers(
-            session_id, self.ends[session_id], session.ttl_ms / 1000
-        ):
+        session = self.renewable(session_id) if self.disruptions.may_await(session_id) else None
+        if session is None:
             return -math.inf
-        end = self.end_of(session_id, extensions)
-        extension = extensions.of(*self.way_of(session, extensions))
-        until = disruptions.awaited_until(session_id, end, extension)
-        until = min(until, self.end_of(session_id) + WAIT_S_MAX)
+        due_at = end = self.end_of(session_id, extensions)
+        extension, ttl_s = extensions.of(*self.way_of(session, extensions)), session.ttl_ms / 1000
+        if self._streams.is_lost(session_id):
+            # The time to reconnect extends only the grace. The TTL runs on.
+            deadline = self.deadline_of(session)
+            deadline += extension.since(deadline - ttl_s)
+            due_at = max(end, min(self.disruptions.reconnecting_until(extension), deadline))
+        until = self.disruptions.awaited_until(self.ends[session_id], ttl_s, due_at, extension)
+        until = max(until, due_at)
         return until if until > end else -math.inf
 
     def heard_at(self, session: Session) -> float:

@@ -1,8 +1,7 @@
 """Finds the sessions that are due to expire, while this member leads.
 
-`deadlines` and `streams` hold the leader's data about each session. `renewer` updates that data for keep-alives, and
-`reports` for the members' reports about streams. `endings` ends the sessions that are found due here, and `survey`
-counts the sessions whose expiry is postponed.
+`deadlines` and `streams` hold the leader's data about each session. `renewer` updates that data for keep-alives.
+`endings` ends the sessions that are found due here, and `survey` counts the sessions whose expiry is postponed.
 
 Work on many sessions runs as *jobs*: generators that are spread over turns of the event loop (`work/jobs.py`).
 Keep-alives have a job queue of their own. Before it ends sessions, the leader asks all members when they were
@@ -20,13 +19,13 @@ from functools import partial
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.load import Load
+from coordinator.node.messages import ConnectionLost
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.explanations import explain
 from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.node.sessions.policy import ExpiryPolicy
 from coordinator.node.sessions.renewer import Renewer
-from coordinator.node.sessions.reports import Reports
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.node.sessions.survey import Survey
@@ -83,7 +82,6 @@ class SessionExpirer:
         self._survey = Survey(state, overload_poll, deadlines, endings)
         self.postponements = self._survey.postponements
         self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
-        self.reports = Reports(deadlines, endings)
         self._spared_until = -math.inf
         # Since when this member has known no leader.
         self._leaderless_since: float | None = -math.inf
@@ -133,6 +131,16 @@ class SessionExpirer:
                 self._term_after_outage = status.term
         if status.role is not Role.LEADER or status.term != self._deadlines.term:
             self._drop()
+
+    def reported(self, member: int, report: ConnectionLost) -> None:
+        """Applies a member's report about its streams (`attachments`) in the background, in the order of arrival."""
+        deadlines, ending = self._deadlines, self._endings.due
+        if report.renewed:
+            deadlines.run(deadlines.renewed_before(member, report.renewed))
+        if report.open:
+            deadlines.run(deadlines.attached(report.open, ending))
+        if report.attachments:
+            deadlines.run(deadlines.broke(report.attachments, ending, self._loop.time()))
 
     def peer_connected(self) -> None:
         """Repeats the log entries that list sessions without keep-alives, as a newly connected member may lack them."""

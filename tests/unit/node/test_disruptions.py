@@ -1,4 +1,4 @@
-"""Healthy clients, however they renew their sessions, don't make the leader keep the sessions of dead ones."""
+"""The leader waits for clients that a disruption has cut off, but not for healthy ones, however they renew."""
 
 from __future__ import annotations
 
@@ -68,11 +68,17 @@ def renewing(bus: Bus, habit):
     return program
 
 
-@pytest.mark.parametrize("elect_at_s", [None, 16])
 @pytest.mark.parametrize("habit", HABITS)
-async def test_a_deployment_delays_no_other_expiry(habit: str, elect_at_s: int | None) -> None:
+async def test_a_deployment_delays_no_other_expiry(habit: str) -> None:
     async with Bus() as bus:
-        assert max(await delays_s(bus, renewing(bus, HABITS[habit]), 36, elect_at_s)) < ON_TIME_S
+        assert max(await delays_s(bus, renewing(bus, HABITS[habit]), 36)) < ON_TIME_S
+
+
+@pytest.mark.parametrize("habit", ["after two thirds", "between short and long tasks"])
+async def test_a_new_leader_soon_learns_which_clients_renew_rarely(habit: str) -> None:
+    async with Bus() as bus:
+        found = await delays_s(bus, renewing(bus, HABITS[habit]), 5 * TTL_S, elect_at_s=TTL_S)
+        assert max(found) < GAP_S_MAX + ON_TIME_S and max(found[4 * TTL_S :]) < ON_TIME_S
 
 
 async def test_clients_that_are_late_but_keep_their_deadlines_cost_at_most_one_gap() -> None:
@@ -97,3 +103,46 @@ async def test_a_steady_flow_of_broken_streams_delays_no_other_expiry(reconnects
 
     async with Bus() as bus:
         assert max(await delays_s(bus, program, 6)) < ON_TIME_S
+
+
+async def test_a_series_of_disruptions_keeps_no_session_for_its_whole_length() -> None:
+    async def program(second: int) -> None:
+        node, ids = bus.nodes[1], range(30 * second, 30 * second + 30)
+        for session in ids:
+            await node.propose(SessionOpen(session, 60_000, 1000), soon())
+        for session, renewal in zip(ids, await node.keep_alive(ids, soon(), [0] * 30), strict=True):
+            node.connection_lost({session: renewal.attachment})
+        for third in range(3):
+            await asyncio.sleep(0.5)
+            assert all(
+                each.ttl_ms for each in await node.keep_alive(ids[third::3], soon(), [0] * 10)
+            )
+
+    async with Bus() as bus:
+        assert max(await delays_s(bus, program, 15)) < GAP_S_MAX
+
+
+@pytest.mark.parametrize("before", ["an election", "a short hang"])
+async def test_a_proxy_that_hangs_soon_after_another_fault_costs_no_session(before: str) -> None:
+    back_at = [0.0] * 30
+
+    async def program(number: int) -> None:
+        await asyncio.sleep(number * 7 % 30 / 30 * TTL_S / 3)
+        await bus.nodes[1].propose(SessionOpen(number + 1, 1000 * TTL_S), soon())
+        while True:
+            await asyncio.sleep(TTL_S / 3)
+            await asyncio.sleep(back_at[number] - now())
+            await bus.nodes[1].keep_alive([number + 1], soon())
+
+    async with Bus() as bus:
+        programs = [asyncio.create_task(program(number)) for number in range(30)]
+        await asyncio.sleep(3 * TTL_S)
+        if before == "an election":
+            bus.elect(3)
+        else:
+            back_at[:] = [now() + 7] * 30
+            await asyncio.sleep(7)
+        await asyncio.sleep(TTL_S / 2)
+        back_at[:] = [now() + 4 + number * 2 / 3 for number in range(30)]
+        await asyncio.sleep(30)
+        assert all(each.cancel() for each in programs) and bus.nodes[1].state.session_count == 30

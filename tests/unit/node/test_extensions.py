@@ -83,10 +83,12 @@ async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> No
     assert await lifetime_s(bus) == POSTPONED
 
 
-@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "roams"])
+@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost many clients", "roams"])
 async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
     if how == "roams":
         await renew(bus, 0)
+    bus.nodes[1].load.connections = lambda: 500
+    await asyncio.sleep(0 if how != "lost many clients" else 1.1)
     await renew(bus, 1)
     if how == "failed":
         bus.cut.add((1, 2))
@@ -95,6 +97,8 @@ async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how:
         bus.nodes[0].peer_changed(2, False)
     elif how == "stops":
         bus.nodes[1].drain()
+    elif how == "lost many clients":
+        bus.nodes[1].load.connections = lambda: 0
     queues(bus, 2)
     assert await lifetime_s(bus) == POSTPONED
 

@@ -83,7 +83,7 @@ async def test_bursts_of_clients_that_are_served_promptly_are_no_overload() -> N
     for tick in range(40):
         measured.connections = lambda tick=tick: 250 * (tick % 7)
         timer.tick(tick / 4, (tick + 1) / 4)
-    assert measured.overloads(10.0) == [] and measured.left_at(10.0) < 0
+    assert measured.overloads(10.0) == []
 
 
 @pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
