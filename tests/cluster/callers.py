@@ -171,12 +171,15 @@ async def python_balancer(
     return calls
 
 
-async def xds_balancer(addresses: list[str], stack: AsyncExitStack) -> Calls:
-    """Starts an xDS caller in a separate process, because grpcio reads only one bootstrap file per process."""
-    file = bootstrap("--endpoints", ",".join(addresses))
+async def xds_balancer(options: list[str], stack: AsyncExitStack, service: str = SERVICE) -> Calls:
+    """Starts an xDS caller in a separate process, because grpcio reads only one bootstrap file per process.
+
+    `options` are those of `coordctl xds bootstrap`.
+    """
+    file = bootstrap(*options)
     process = await asyncio.create_subprocess_exec(
         *command_of("python"),
-        f"xds:///{SERVICE}",
+        f"xds:///{service}",
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         env=os.environ | {"GRPC_XDS_BOOTSTRAP_CONFIG": json.dumps(file)},
@@ -201,7 +204,7 @@ async def lasting_callers(
     addresses: list[str], servers: Servers, stack: AsyncExitStack
 ) -> dict[str, Calls]:
     """Starts the callers that know the addresses of all nodes, and so keep working when a node fails."""
-    callers = {"xDS": await xds_balancer(addresses, stack)}
+    callers = {"xDS": await xds_balancer(["--endpoints", ",".join(addresses)], stack)}
     for name, follow in ("SSE", Follower.over_http), ("Follow", Follower.over_grpc):
         callers[name] = servers.calling(follower(follow, addresses, stack))
     return callers | {"Python": await python_balancer(addresses, stack)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import ssl
 import struct
 import time
 import uuid
@@ -18,7 +19,7 @@ import aiohttp
 import grpc
 from kazoo.exceptions import NodeExistsError, NoNodeError
 
-from coordinator_client import HttpCheck, TtlCheck, aio, errors
+from coordinator_client import HttpCheck, Tls, TtlCheck, aio, errors
 from coordinator_client.pb import registry_pb2 as pb
 from coordinator_client.pb.registry_pb2_grpc import RegistryStub
 from coordinator_client.pb.session_pb2 import SessionKeepAliveRequest
@@ -37,6 +38,12 @@ FAILURES = (aiohttp.ClientError, grpc.RpcError, errors.CoordinatorError, OSError
 SPRING_STATUSES = {"passing": "UP", "starting": "STARTING"}
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
 """Options that keep a new gRPC channel from inheriting the backoff of other channels to the same address."""
+
+
+def context_of(tls: Tls) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=tls.ca_file)
+    context.load_cert_chain(tls.cert_file, tls.key_file)
+    return context
 
 
 async def insist(attempt: Callable[[], Awaitable[Any]]) -> Any:
@@ -97,12 +104,14 @@ class Program:
         check: dict[str, Any] | None = None,
         metadata: dict[str, str] | None = None,
         folder: Path | None = None,
+        tls: Tls | None = None,
     ) -> None:
         """`check` defines the health check CHECK, in the format in which the registry's keys store it.
 
         `timeout_s` is the timeout of the library's calls. `folder` has the files of the program's host, which outlast
-        the run.
+        the run. With `tls`, the program connects to the name `localhost`; subclasses of OverGrpc don't support that.
         """
+        self.tls, self._context = tls, tls and context_of(tls)
         self.folder = folder
         self.stack = AsyncExitStack()
         self.id, self.port, self.first_state = id, port, state
@@ -125,8 +134,11 @@ class Program:
             await link.start()
             self.stack.push_async_callback(link.stop)
         self.addresses = [link.address for link in self._links]
+        if self.tls:
+            self.addresses = [each.replace(HOST, "localhost") for each in self.addresses]
+        connector = aiohttp.TCPConnector(ssl=self._context or True)
         self.http = await self.stack.enter_async_context(
-            aiohttp.ClientSession(raise_for_status=True)
+            aiohttp.ClientSession(connector=connector, raise_for_status=True)
         )
         self._begin_loop()
 
@@ -146,8 +158,12 @@ class Program:
 
         await in_turn(self.addresses, use)
 
+    @property
+    def url(self) -> str:
+        return f"{'https' if self.tls else 'http'}://{self.node}"
+
     async def send(self, method: str, path: str, body: Any = None) -> bytes:
-        async with self.http.request(method, f"http://{self.node}{path}", json=body) as reply:
+        async with self.http.request(method, f"{self.url}{path}", json=body) as reply:
             return await reply.read()
 
     async def disconnect(self, *, silently: bool = False) -> None:
@@ -220,7 +236,7 @@ class Python(Program):
     lost_request_timeout_s = None
 
     async def run(self) -> None:
-        client = aio.connect(self.addresses, timeout_s=self.timeout_s)
+        client = aio.connect(self.addresses, timeout_s=self.timeout_s, tls=self.tls)
         self._client = await self.stack.enter_async_context(client)
         self._registration = await self._register()
         while True:
@@ -268,14 +284,16 @@ class Python(Program):
 
 
 class Renewing(Program):
-    """Calls `renew` three times in each TTL."""
+    """Calls `renew` regularly."""
+
+    renewals_per_ttl: float = 3
 
     async def stay(self) -> None:
         while True:
             async with self._busy:
                 await self.renew()
             self.answered = True
-            await asyncio.sleep(self.ttl_s / 3)
+            await asyncio.sleep(self.ttl_s / self.renewals_per_ttl)
 
     async def register_again(self) -> None:
         await self.renew()
@@ -347,7 +365,7 @@ class HttpPut(Renewing, OverHttp):
 class HttpHold(Holding, OverHttp):
     async def stay(self) -> None:
         body = self.fields | {"state": self.first_state, "run": self.run_name}
-        async with self.http.post(f"http://{self.node}{self.path}/hold", json=body) as reply:
+        async with self.http.post(f"{self.url}{self.path}/hold", json=body) as reply:
             async for name, data in events(reply):
                 if name == "registered":
                     self.session = data["session"]
@@ -444,7 +462,7 @@ class Consul(Renewing):
         if not self.registered:
             await self.register_again()
         result = "pass" if (self.state or self.first_state) == "passing" else "fail"
-        url = f"http://{self.node}/v1/agent/check/{result}/service:{self.id}"
+        url = f"{self.url}/v1/agent/check/{result}/service:{self.id}"
         async with self.http.put(url, raise_for_status=False) as reply:
             # Status 404 means that an operator has deregistered the instance.
             if reply.status != 404:
@@ -499,7 +517,7 @@ class Eureka(Renewing):
 
     async def renew(self) -> None:
         if self.sent:
-            url = f"http://{self.node}/eureka/apps/{self.service}/{self.id}"
+            url = f"{self.url}/eureka/apps/{self.service}/{self.id}"
             async with self.http.put(url, raise_for_status=False) as reply:
                 if reply.status != 404:
                     return reply.raise_for_status()
@@ -535,6 +553,7 @@ class Curator(Renewing):
     """Registers like Curator's service discovery, which deletes and recreates its znode on each new connection."""
 
     state, password, heard_at = "", bytes(16), 0.0
+    recreates = True
 
     def address_of(self, node: Any) -> str:
         return node.gateways["zookeeper"]
@@ -564,7 +583,7 @@ class Curator(Renewing):
         if time.monotonic() > self.heard_at + self.ttl_s:
             # Curator gives up the session without waiting to be told that it has expired.
             self.session = 0
-        reader, writer = await asyncio.open_connection(*self.node.split(":"))
+        reader, writer = await asyncio.open_connection(*self.node.split(":"), ssl=self._context)
         with closing(writer):
             async with self._busy:
                 self._reader, self._writer = reader, writer
@@ -577,7 +596,7 @@ class Curator(Renewing):
                 for parent in b"/services", self.path.rpartition(b"/")[0]:
                     await self._ask(messages.create(parent), NodeExistsError.code)
                 ephemeral = messages.create(self.path, self.data, flags=1)
-                while await self._ask(ephemeral, NodeExistsError.code):
+                while await self._ask(ephemeral, NodeExistsError.code) and self.recreates:
                     await self.deregister()
             await super().stay()
 

@@ -70,6 +70,8 @@ IN_EVERY_RUN = {
 
 Random programs and faults are not listed, because the slice runs them with another seed.
 """
+SHORT_DAY = "tests/ordinary_day/test_ordinary_day.py::test_nobody_notices_a_safeguard[short]"
+"""It runs after the parts in the background, because its bounds on time are tight only on an idle machine."""
 WITH_LOWEST = (
     "tests/cluster/test_client_async.py",
     "tests/cluster/test_client_sync.py",
@@ -162,6 +164,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "check": [make("check")],
         "test": [make("test")],
         "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
+        "day": [pytest(SHORT_DAY)],
         "ci": [CI.command()],
         "newcomer": [
             module(

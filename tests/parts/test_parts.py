@@ -54,6 +54,7 @@ def test_commits_choose_every_slice():
     assert {part.name for part in parts if not part.slices} == {
         "containers",
         "kubernetes",
+        "day",
         "model",
         "systemd",
     }

@@ -1,0 +1,129 @@
+"""Reads metrics and logs as an operator would, and reports each safeguard that acts without its trigger."""
+
+from __future__ import annotations
+
+import json
+import re
+from functools import partial
+from typing import TextIO
+
+import aiohttp
+
+from tests.ordinary_day.day import Day
+from tests.ordinary_day.judge import (
+    DEAD_TARGETS,
+    DELAY,
+    DNS_FLOOD,
+    NEW_LEADER,
+    RECEIVER_DOWN,
+    RENEWAL,
+    RESTART,
+    SHORT_JOBS,
+    STARVATION,
+    UNTRUSTED_CLIENT,
+    WRONG_PASSWORDS,
+)
+from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.production import Process
+
+ENDS_WITHIN_S = TTL_S
+"""How long a safeguard may still act after its trigger."""
+METRICS = {
+    'sessions_postponed{cause="overload"': (DELAY, SHORT_JOBS, RESTART),
+    'sessions_postponed{cause="silent_member"': (DELAY, RESTART),
+    'sessions_postponed{cause="leader_change"': (NEW_LEADER,),
+    "sessions_postponed": (STARVATION, RESTART),
+    "leader_changes_total": (STARVATION, RESTART),
+    "stale$": (STARVATION, RESTART),
+    "trouble": (STARVATION, RESTART),
+    "certificate_reload_failing": (RENEWAL,),
+    "webhook_requests_failed_total": (RECEIVER_DOWN,),
+    'webhooks{state="failing"': (RECEIVER_DOWN,),
+    'front_connections_total{fate="(refused|silent|stalled)"': (),
+    'zookeeper_disconnects_total{reason="(silent|too_slow|no_leader)"': (),
+    "(quota|share)_refusals_total": (),
+    "channel_(messages_dropped|subscribers_cut_off)_total": (),
+    "xds_(omissions|rejections)_total": (),
+    "dns_limited_answers_total": (DNS_FLOOD,),
+    "login_suspensions_total": (WRONG_PASSWORDS,),
+    "logins_waiting": (WRONG_PASSWORDS,),
+    "logins_shed_total": (),
+    "alarms": (),
+    "backup_failing": (),
+    "service_dead": (),
+    "task_failures_total": (),
+    "watches_overflowed_total": (),
+    "webhooks_gone": (),
+}
+"""The triggers that allow a counter to rise, or a gauge to be above 0. The first pattern that matches applies."""
+MESSAGES = {
+    "clients are still returning": (STARVATION, RESTART),
+    "service died": (),
+    # On a starved machine, a reboot can outlast the critical timeout. The model reports the removal of a live instance.
+    "removed an instance": (STARVATION,),
+    "a health check could not be run": (DELAY,),
+    ".* gets too little CPU time|this member gives up its leadership": (STARVATION,),
+    r"n\d is (cut off|behind)": (STARVATION, RESTART),
+    "changed certificate files can't be used": (RENEWAL,),
+    r"The disk of n\d": (STARVATION,),
+    "health checks wait": (DEAD_TARGETS,),
+    "DNS answers are truncated": (DNS_FLOOD,),
+    "a webhook (can't be delivered|tries a smaller request)": (RECEIVER_DOWN,),
+    "refused a client's TLS handshake": (UNTRUSTED_CLIENT,),
+}
+"""The same for the log. Any other warning or error is a finding, too, unless it is one of the REMARKS."""
+REMARKS = (
+    "the event loop stalled",
+    "the system allows fewer open files",
+    "the memory limit is too low",
+)
+"""Warnings that describe the machine or the set-up, and report no act."""
+
+
+def triggers_of(text: str, table: dict[str, tuple[str, ...]]) -> tuple[str, ...] | None:
+    return next((each for pattern, each in table.items() if re.match(pattern, text)), None)
+
+
+def acts(day: Day, what: str, triggers: tuple[str, ...], detail: str) -> None:
+    judge = day.judge
+    judge.note(f"a safeguard acts: {what}: {detail}")
+    allowed = judge.clock.now <= judge.deadline(judge.last(*triggers), ENDS_WITHIN_S)
+    judge.require(allowed, f"a safeguard acts without its trigger: {what}", detail)
+
+
+async def scrape(node: Process) -> dict[str, float]:
+    url = f"http://{node.gateways['http']}/metrics"
+    async with aiohttp.request("GET", url, raise_for_status=True) as reply:
+        found = re.findall(r"^coordinator_(.+) (\S+)$", await reply.text(), re.MULTILINE)
+    return {series: float(value) for series, value in found if "_bucket{" not in series}
+
+
+async def read_metrics(day: Day, node: Process, before: dict[str, float]) -> None:
+    now = await scrape(node)
+    if now["term"] != before["term"] or not now["has_leader"]:
+        day.judge.happened(NEW_LEADER)
+    for series, value in now.items():
+        quiet = before.get(series, 0) if "_total" in series else 0
+        if value > quiet and (triggers := triggers_of(series, METRICS)) is not None:
+            acts(day, series, triggers, f"{value:g} on {node.name}")
+    before.clear()
+    before.update(now)
+
+
+async def read_log(day: Day, process: Process, log: TextIO) -> None:
+    for line in log:
+        entry = json.loads(line) if line.startswith("{") else {"event": line, "level": "error"}
+        message = entry["event"]
+        triggers = triggers_of(message, MESSAGES)
+        if triggers is not None or (entry["level"] != "info" and not message.startswith(REMARKS)):
+            acts(day, message, triggers or (), f"{process.name}: {line.strip()}")
+
+
+async def watch(day: Day) -> None:
+    for node in day.production.nodes:
+        read = partial(read_metrics, day, node, await scrape(node))
+        day.every(1, f"the metrics of {node.name}", read, node.down)
+    for process in day.production.processes:
+        log = day.enter_context(process.log.open())
+        log.read()
+        day.every(1, f"the log of {process.name}", partial(read_log, day, process, log))

@@ -1,0 +1,78 @@
+"""On an ordinary day in production, nobody notices a safeguard. tests/README.md describes the test."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import time
+from itertools import count
+from random import randrange
+
+import pytest
+
+from tests.ordinary_day import batch_jobs, events, safeguards
+from tests.ordinary_day.bystanders import BYSTANDERS
+from tests.ordinary_day.day import Day
+from tests.ordinary_day.judge import Judge
+from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.production import Production
+from tests.support.loopback import need_addresses
+
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(not shutil.which("haproxy"), reason="`haproxy` is not installed"),
+]
+FORMS = [
+    pytest.param(0, id="short", marks=pytest.mark.timeout(900)),
+    pytest.param(19 * 60, id="long", marks=pytest.mark.timeout(2400)),
+]
+
+
+async def live_through(day: Day, seed: int, duration_s: float) -> None:
+    """Plays rounds of all events, and begins none after `duration_s`.
+
+    A restart of the nodes resets timers and back-offs, which hides faults. So in every other round, and in the first,
+    it waits until the other events are over.
+    """
+    chosen = [e for e in events.EVENTS if re.search(os.environ.get("EVENTS", ""), e.play.__name__)]
+    assert chosen, "EVENTS matches no event"
+    restart = [each for each in chosen if each is events.rolling_restart]
+    others = [each for each in chosen if each not in restart]
+    ends_at = time.monotonic() + duration_s
+    for number in count():
+        if number % 2:
+            await day.play(chosen, f"{seed} {number}")
+        else:
+            await day.play(others, f"{seed} {number}")
+            await day.play(restart, f"{seed} {number}")
+        # A session that the restart has cost its keep-alives ends only after its TTL.
+        await asyncio.sleep(TTL_S)
+        if time.monotonic() > ends_at:
+            return
+
+
+@pytest.mark.parametrize("duration_s", FORMS)
+async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, duration_s):
+    need_addresses(*events.ADDRESSES, batch_jobs.NEIGHBOUR)
+    # gRPC's own resolver would ask the machine's name server about `localhost`.
+    monkeypatch.setenv("GRPC_DNS_RESOLVER", "native")
+    seed = int(os.environ.get("SEED") or randrange(10**9))
+    print(f"SEED={seed}; the logs and record.txt are in {tmp_path}")
+    with (tmp_path / "record.txt").open("w") as record:
+        judge = Judge(record)
+        async with Production(tmp_path) as production, Day(production, judge) as day:
+            await production.start()
+            day.background(judge.clock.run(lambda: [each.pid for each in production.processes]))
+            day.background(judge.clock.measure_disk(tmp_path / "synced"))
+            try:
+                for start in (safeguards.watch, *BYSTANDERS):
+                    await start(day)
+                await live_through(day, seed, duration_s)
+            finally:
+                await day.finish()
+                starved = f"the machine was starved for {judge.clock.starved_s:.0f} s"
+                print(judge.note(f"{judge.calls.total()} calls succeeded; {starved}"))
+    if judge.findings:
+        pytest.fail(f"SEED={seed}\n{judge.report()}", pytrace=False)
