@@ -29,6 +29,8 @@ FILES_CACHED_MAX = 4
 File = str | os.PathLike[str]
 _Stamp = tuple[int, int, int, int] | None
 _DESCRIPTORS = Path("/proc/self/fd")
+_CUT_BLOCK = re.compile(rb"^(?:-----BEGIN [A-Z0-9 ]+-----[\w+/=\s]*)+(?=-----BEGIN)", re.MULTILINE)
+"""Matches truncated blocks, after which the next block may begin in the middle of a line."""
 _BLOCK = re.compile(
     rb"(?:^|(?<=-----))-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]+-----",
     re.MULTILINE,
@@ -123,7 +125,7 @@ class Reloads:
 def readable_authorities(content: bytes) -> bytes:
     """Returns the certificates of a CA file that OpenSSL can load, without any other content. Raises OSError."""
     context, found = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), []
-    for block in _BLOCK.findall(content):
+    for block in _BLOCK.findall(_CUT_BLOCK.sub(b"", content)):
         with contextlib.suppress(ssl.SSLError), as_file(block) as file:
             context.load_verify_locations(file)
             found.append(block + b"\n")

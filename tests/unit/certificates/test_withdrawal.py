@@ -82,6 +82,16 @@ def test_no_other_content_holds_up_a_withdrawal_or_a_renewal(tmp_path, added, pa
     assert port.renew() and member.renew() and program.files[2] == RENEWED.pem
 
 
+@pytest.mark.parametrize("size", [5, 27, 28, 200, -26, -21])
+def test_a_truncated_block_does_not_hide_the_next_one(tmp_path, size):
+    files = install(tmp_path, [NODE], ROOT, RETIRED)
+    port = Encryption(*files)
+    files[2].write_bytes(RETIRED.pem[:size] + ROOT.pem)
+    port.renew()
+    for user in ANN, EVE:
+        assert bool(shown_by_both(client_of(tmp_path, [user], ROOT), port)) is (user is ANN)
+
+
 @pytest.mark.parametrize("left", [RETIRED, EVE, Issued("Root CA", days=EXPIRED, key_of=ROOT)])
 def test_even_the_last_authority_and_the_nodes_own_can_be_removed(tmp_path, left):
     files, context = install(tmp_path, [NODE], ROOT), client_of(tmp_path, [ANN], ROOT)
