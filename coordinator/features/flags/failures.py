@@ -12,13 +12,15 @@ from collections import deque
 from typing import NamedTuple
 
 from coordinator.access.user_node import UserNode
+from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.health import ALIAS
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.departures import fault_of
 from coordinator.catalog.reading.subscriptions import Change
-from coordinator.state.model import author_and_time
+from coordinator.state.model import Cause, author_and_time
 from coordinator.state.results import Failure
+from coordinator_common.runs import rank_of
 from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
 
 START_S = 300.0
@@ -27,6 +29,8 @@ DOWN_S = 15.0
 """How long a Eureka client that was UP may be DOWN, so that it can deregister."""
 CRASH_MS = 300_000
 """How long a crash counts."""
+RETURN_MS = 5_000
+"""How long the end of a session does not count as a crash yet, so that a program that was only cut off can return."""
 CRASHES_MAX = 1_000
 """The maximum number of crashes that are remembered for a service."""
 
@@ -36,8 +40,16 @@ class Tally(NamedTuple):
 
     healthy: int
     failed: int
+    undecided: int
+    """The instances that should become healthy, and have neither done so nor failed yet."""
     until: float
     """When a further instance counts as failed, unless it changes; in the time of the event loop."""
+
+
+class _Crash(NamedTuple):
+    id: str
+    revision: int
+    counts_from_ms: int
 
 
 class Failures:
@@ -49,8 +61,8 @@ class Failures:
         self._now = asyncio.get_running_loop().time
         self._failed_from: dict[tuple[str, str], float] = {}
         """For the service and id of each instance that seems to fail, the time from which it counts as failed."""
-        self._crashes: dict[str, deque[tuple[int, int]]] = {}
-        """The revisions and times of the crashes of each gated service."""
+        self._crashes: dict[str, deque[_Crash]] = {}
+        """The recent crashes of each gated service."""
         self._tallies: dict[str, Tally] = {}
 
     def reset(self) -> None:
@@ -83,12 +95,27 @@ class Failures:
                 new = not (before and before.healthy)
             due = self._now() + _grace_s(after, new=new)
             self._failed_from[key] = min(due, self._failed_from.get(key, due))
-        if gated and _crashed(change):
+        if gated and (rank := self._rank_on_return(change)):
+            # The program has run since that revision, so it had only lost its connection.
+            crashes = self._crashes.get(service, deque())
+            for each in [each for each in crashes if each.id == key[1] and each.revision > rank]:
+                crashes.remove(each)
+        elif gated and _crashed(change):
             # Use the time of the change, because a node that catches up sees old changes.
             batches = self._node.state.batches(revision, 1)
             if not isinstance(batches, Failure) and batches:
                 crashes = self._crashes.setdefault(service, deque(maxlen=CRASHES_MAX))
-                crashes.append((revision, author_and_time(batches[0].stamp)[1]))
+                lost = change.cause in (Cause.CONNECTION_LOST, Cause.SESSION_EXPIRED)
+                time_ms = author_and_time(batches[0].stamp)[1]
+                crashes.append(_Crash(key[1], revision, time_ms + lost * RETURN_MS))
+
+    def _rank_on_return(self, change: Change) -> int:
+        """Returns the revision of a running program's first registration if the change is its return, or else 0."""
+        before, after = change.before, change.after
+        if after is None or (before is not None and before.session == after.session):
+            return 0
+        kv = self._node.state.get(definition_key(after.service, after.id))
+        return rank if kv is not None and (rank := rank_of(kv)) < after.mod_revision else 0
 
     def forget(self, service: str) -> None:
         """Drops what is only needed while a service is gated."""
@@ -100,19 +127,27 @@ class Failures:
         found, now = self._tallies.get(service), self._now()
         if found is None or found.until <= now:
             listed, never = self._services.service(service), float("inf")
-            times = [self._failed_from.get((service, i.id), never) for i in listed if not i.healthy]
-            until = min((each for each in times if each > now), default=never)
-            found = Tally(len(listed) - len(times), sum(each <= now for each in times), until)
+            unwell = [each for each in listed if not (each.healthy or _withdrawn(each))]
+            times = [self._failed_from.get((service, each.id), never) for each in unwell]
+            later = [each for each in times if each > now]
+            healthy = sum(each.healthy for each in listed)
+            found = Tally(healthy, len(times) - len(later), len(later), min(later, default=never))
             self._tallies[service] = found
         return found
 
+    def unchanged_s(self, service: str) -> float:
+        """Returns in how many seconds a further failure or crash counts, unless an instance changes."""
+        now_ms = self._node.clock.now_ms()
+        waits_s = ((each.counts_from_ms - now_ms) / 1000 for each in self._crashes.get(service, ()))
+        return min([self.tally(service).until - self._now(), *(s for s in waits_s if s > 0)])
+
     def health(self, service: str, after_revision: int) -> tuple[int, int]:
         """Returns how many instances are healthy, and how many are healthy, failed, or crashed after the revision."""
-        healthy, failed, _ = self.tally(service)
-        since_ms = self._node.clock.now_ms() - CRASH_MS
+        healthy, failed, *_ = self.tally(service)
+        now_ms = self._node.clock.now_ms()
         crashes = sum(
-            revision > after_revision and time_ms > since_ms
-            for revision, time_ms in self._crashes.get(service, ())
+            each.revision > after_revision and 0 <= now_ms - each.counts_from_ms < CRASH_MS
+            for each in self._crashes.get(service, ())
         )
         # Single crashes happen without any flag, whereas a flag that causes one soon causes another.
         return healthy, healthy + failed + (0 if crashes == 1 and healthy else crashes)
@@ -141,7 +176,9 @@ def _crashed(change: Change) -> bool:
     if before is None or _withdrawn(before):
         return False
     if after is None:
-        return fault_of(change.cause, before.state.status) is not None
+        # A program that a failing check restarts may deregister each time, before it counts as failed.
+        failing = before.state.status == "critical" and before.interface != "eureka"
+        return failing or fault_of(change.cause, before.state.status) is not None
     # A program that is restarted at once replaces its registration before the old session has ended.
     restarted = before.session != after.session and not (after.state.guarded or _withdrawn(after))
     return restarted and before.healthy and not after.healthy

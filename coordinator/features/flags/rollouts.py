@@ -74,6 +74,8 @@ class RolloutRunner:
         """For each service, the flags whose active rollouts have a gate on that service."""
         self._crossed: dict[str, float] = {}
         """For each flag, the time at which this node noticed that one of its rollout's gates is crossed."""
+        self._waiting: set[str] = set()
+        """The flags for which the log says that their next step waits."""
         self._unchecked: dict[str, None] = {}
         """The flags to check next, as an ordered set."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -156,6 +158,7 @@ class RolloutRunner:
         del self._read_at[name]
         self._lowered.pop(name, None)
         self._crossed.pop(name, None)
+        self._waiting.discard(name)
         self._unchecked.pop(name, None)
         self._cancel_timer(name)
 
@@ -243,27 +246,41 @@ class RolloutRunner:
         age_s = self._node.ages.age_ms(kv.mod_revision) / 1000
         # `age_s` is rounded down, which could delay a one-day step by minutes. So also use the time since this node
         # read the flag.
-        return (
+        due_s = (
             rollout.steps[0].after_s
             + later_s
             - max(age_s, now - self._read_at.get(stored.name, now))
         )
+        if due_s <= 0 and (doubt := self._fault(stored, rollout, undecided=True)):
+            if stored.name not in self._waiting:
+                self._waiting.add(stored.name)
+                log.info(
+                    "a rollout's step waits for starting instances", flag=stored.name, reason=doubt
+                )
+            return CHECK_S
+        return due_s
 
-    def _fault(self, stored: StoredFlag, rollout: Rollout) -> str | None:
-        """Returns a message that says which gate of the rollout is crossed, or None if no gate is crossed."""
+    def _fault(
+        self, stored: StoredFlag, rollout: Rollout, *, undecided: bool = False
+    ) -> str | None:
+        """Returns a message that says which gate of the rollout is crossed, or None if no gate is crossed.
+
+        With `undecided`, the instances that are still starting count as failed.
+        """
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:
             if gate.service is not None and (name := portable_service(gate.service)) in self._gated:
-                health = self._failures.health(name, stored.kv.mod_revision)
-                if fault := service_fault(gate, *health):
+                healthy, total = self._failures.health(name, stored.kv.mod_revision)
+                total += undecided * self._failures.tally(name).undecided
+                if fault := service_fault(gate, healthy, total):
                     return fault
         return None
 
     def _grace_s(self, rollout: Rollout) -> float:
         """Returns in how many seconds a gate of the rollout may be crossed although no instance changes."""
-        now, services = self._loop.time(), _services_of(rollout) if self._services.ready else ()
-        return min((self._failures.tally(each).until - now for each in services), default=CHECK_S)
+        services = _services_of(rollout) if self._services.ready else ()
+        return min(map(self._failures.unchanged_s, services), default=CHECK_S)
 
     async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
         """Rolls a flag back, removes its steps or takes its next step, unless another node has done so."""

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from structlog.testing import capture_logs
 
 from coordinator.features.flags import failures, rollouts
 from coordinator.state.commands import Put, SessionExpire, SessionOpen, Txn, Write
@@ -60,7 +61,8 @@ class Shop:
 
 
 @pytest.fixture
-async def shop():
+async def shop(monkeypatch):
+    monkeypatch.setattr(failures, "RETURN_MS", 0)
     gateways = "health checks", "HTTP API", "Eureka clients", "feature flags"
     async with serving(gateways=gateways) as consul:
         shop = Shop(consul)
@@ -143,20 +145,20 @@ async def test_a_node_that_missed_the_changes_goes_by_the_age_of_a_registration(
     await shop.stops()
 
 
-async def start(shop, state):
+async def start(shop, state, definition=PLACE):
     """Registers the fifth instance under a new session, and returns the session."""
     session = 1000 + shop.consul.node.state.revision
     await shop.consul.propose(SessionOpen(session, 60_000))
     puts = tuple(
         Put(f"/services/shop/{kind}/new".encode(), json.dumps(value).encode(), session)
-        for kind, value in (("instances", PLACE), ("state", {"state": state}))
+        for kind, value in (("instances", definition), ("state", {"state": state}))
     )
     await shop.consul.propose(Write(Txn((), puts, ()), author=SYSTEM))
     return session
 
 
-async def crash(shop, state="passing"):
-    session = await start(shop, state)
+async def crash(shop, state="passing", definition=PLACE):
+    session = await start(shop, state, definition)
     await shop.goes_on(state)
     await shop.consul.propose(SessionExpire(shop.consul.node.consensus_status.term, (session,)))
 
@@ -167,6 +169,48 @@ async def test_repeated_crashes_stop_a_rollout_until_it_is_resumed(shop):
     await shop.stops("4 of 6")
     await shop.resume()
     await shop.goes_on(None)
+
+
+async def test_a_step_waits_while_instances_start(shop):
+    def percent():
+        return json.loads(shop.consul.node.state.get(b"/flags/a").value)["rollout"]["percent"]
+
+    await shop.register("starting")
+    await shop.goes_on("starting")
+    steps = {"steps": [{"percent": 100, "after_s": 1}]}
+    with capture_logs() as lines:
+        await shop.put("/flags/a", FLAG | {"rollout": FLAG["rollout"] | steps})
+        await until(lambda: any("step waits" in each["event"] for each in lines))
+    await shop.goes_on("starting")
+    assert percent() == 50
+    await shop.register("passing")
+    await until(lambda: percent() == 100)
+
+
+async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
+    for _ in range(2):
+        await shop.consul.put("agent/service/register", SERVICE)
+        await shop.goes_on("critical")
+        await shop.consul.put("agent/service/deregister/new")
+    await shop.stops("4 of 6")
+
+
+async def test_a_program_that_returns_after_a_lost_session_has_not_crashed(shop):
+    returning = PLACE | {"first_revision": shop.consul.node.state.revision + 1}
+    for definition in PLACE, returning, returning:
+        await crash(shop, definition=definition)
+        await shop.goes_on(None)
+
+
+async def test_a_lost_session_counts_after_the_time_to_return(shop, monkeypatch):
+    monkeypatch.setattr(failures, "RETURN_MS", 60_000)
+    for _ in range(2):
+        await crash(shop)
+        await shop.goes_on(None)
+    monkeypatch.setattr(failures, "RETURN_MS", 100)
+    for _ in range(2):
+        await crash(shop)
+    await shop.stops("4 of 6")
 
 
 async def test_crashes_that_are_far_apart_stop_nothing(shop, monkeypatch):
