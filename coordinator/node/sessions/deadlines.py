@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, Disruptions
+from coordinator.node.sessions.disruptions import GAP_S_MAX, Disruptions
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.policy import Silence
 from coordinator.node.sessions.silences import SilenceNotes
@@ -108,8 +108,7 @@ class Deadlines:
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
-        # If several sessions are silent, the previous leader may have been waiting for their return.
-        if outage or len(silent_s) > FEW_SESSIONS:
+        if outage:
             self.disruptions.add(now)
         self.run(self._adopt_all())
 
