@@ -82,7 +82,7 @@ def test_no_other_content_holds_up_a_withdrawal_or_a_renewal(tmp_path, added, pa
     assert port.renew() and member.renew() and program.files[2] == RENEWED.pem
 
 
-@pytest.mark.parametrize("size", [5, 27, 28, 200, -26, -21])
+@pytest.mark.parametrize("size", [5, 27, 28, 200, -60])
 def test_a_truncated_block_does_not_hide_the_next_one(tmp_path, size):
     files = install(tmp_path, [NODE], ROOT, RETIRED)
     port = Encryption(*files)
