@@ -154,3 +154,4 @@ class Day(AsyncExitStack):
         self._open = False
         while self._work:
             await asyncio.wait(self._work)
+        self.judge.closed = True

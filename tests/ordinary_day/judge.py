@@ -36,6 +36,8 @@ class Judge:
         self.clock = Clock()
         self.calls: Counter[str] = Counter()
         self.findings: dict[str, list[str]] = defaultdict(list)
+        self.closed = False
+        """Whether the day is over, so that the end of its programs is no finding."""
         self._record = record
         self._began = time.monotonic()
         self._lasting: Counter[str] = Counter()
@@ -48,7 +50,7 @@ class Judge:
 
     def require(self, condition: Any, finding: str, detail: Any = "") -> None:
         """Records a finding unless the condition holds. Findings with the same text are reported together."""
-        if not condition:
+        if not (condition or self.closed):
             self.findings[finding].append(self.note(f"FINDING {finding}: {detail}"))
 
     def report(self) -> str:

@@ -98,7 +98,7 @@ class UnhurriedEtcd(Etcd):
 
 
 class Spring(Eureka):
-    """Reads its settings at its start and on a refresh. On a refresh, Eureka's client also leaves for a second."""
+    """Reads its settings at its start and on a refresh. Eureka's client then reports DOWN, and leaves for a second."""
 
     edition = -1
 
@@ -127,12 +127,12 @@ class Spring(Eureka):
             if self.life not in day.model.living(self.service):
                 return
             day.model.end(self.life)
+            await self.set_state("critical")
             await day.ask(team, "DELETE", f"/eureka/apps/{self.service}/{self.id}")
             await asyncio.sleep(1)
             await self.read_settings()
             self.life = day.model.begin(self.service, self.port, self)
-            self.described = None
-            await self.register_again()
+            await self.set_state("passing")
 
 
 class LockHolder(Python):

@@ -70,6 +70,8 @@ MESSAGES = {
     "DNS answers are truncated": (DNS_FLOOD,),
     "a webhook (can't be delivered|tries a smaller request)": (RECEIVER_DOWN,),
     "refused a client's TLS handshake": (UNTRUSTED_CLIENT,),
+    ".*(publishers don't wait|slots was not confirmed)": (STARVATION, RESTART),
+    ".*(sheds load|because of a limit|surplus data|silent for too long)|changed a rollout": (),
 }
 """The same for the log. Any other warning or error is a finding, too, unless it is one of the REMARKS."""
 REMARKS = (
