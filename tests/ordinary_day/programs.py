@@ -29,10 +29,24 @@ class Recorded(Renewing):
     life: Life
     _renewed = 0.0
 
+    async def start(self, nodes: list) -> None:
+        self._nodes = nodes
+        await super().start(nodes)
+
+    def _need_ready_node(self) -> None:
+        """Acts as a load balancer that checks `/readyz`. A starting node would hold the request until it serves."""
+        if self.day.judge.lasts(down := self._nodes[self.addresses.index(self.node)].down):
+            raise ConnectionError(down)
+
+    async def stay(self) -> None:
+        self._need_ready_node()
+        await super().stay()
+
     async def renew(self) -> None:
         judge, who = self.day.judge, f"{type(self).__name__}'s client"
         began = judge.clock.now
         try:
+            self._need_ready_node()
             await super().renew()
         except registrants.FAILURES as error:
             judge.require(judge.last(RESTART) >= self._renewed, f"{who}: a call failed", error)
@@ -46,6 +60,7 @@ class Recorded(Renewing):
         while True:
             began = self.day.judge.clock.now
             try:
+                self._need_ready_node()
                 return await super().send(method, path, body)
             except registrants.FAILURES:
                 if self.day.judge.last(RESTART) < began:

@@ -58,6 +58,7 @@ METRICS = {
 """The triggers that allow a counter to rise, or a gauge to be above 0. The first pattern that matches applies."""
 MESSAGES = {
     "clients are still returning": (STARVATION, RESTART),
+    ".* dials, and there is a connection already": (STARVATION, RESTART),
     "service died": (),
     # On a starved machine, a reboot can outlast the critical timeout. The model reports the removal of a live instance.
     "removed an instance": (STARVATION,),
