@@ -192,8 +192,6 @@ async def haproxy(day: Day) -> None:
     text = text.replace("10.0.0.9:8000", f"{HOST}:{port}").replace("payments 10", "payments 20")
     for n, node in enumerate(day.production.nodes, 1):
         text = text.replace(f"10.0.0.{n}:8600", f"{HOST}:{node.ports['dns']}")
-    # All instances have the same IP address here.
-    text = text.replace("init-addr none", "init-addr none resolve-opts allow-dup-ip")
     assert "10.0.0." not in text
     await run_haproxy(day, "services", text)
     await insist(reach)
