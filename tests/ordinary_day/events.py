@@ -222,13 +222,17 @@ async def deployment_of_the_webhook_receiver(day: Day, random: Random) -> None:
 
 @event(MACHINE, "payments")
 async def crash_among_bursts_of_short_jobs(day: Day, random: Random) -> None:
-    tls, leader = day.production.tls["shop"], (await day.clients["root"].status()).leader_name
-    node = next((n for n in day.production.nodes if n.name == leader), day.next_node())
+    """The jobs use the node that gets the keep-alives of the program that crashes."""
+    tls, node = day.production.tls["shop"], random.choice(day.production.nodes)
+    life = await start(day, "payments", only=node)
     files = tls.ca_file, tls.cert_file, tls.key_file
     with day.judge.during(judge.SHORT_JOBS):
         async with batch_job(day, "short_jobs", node.ports["client"], *files):
-            await asyncio.sleep(random.uniform(0, batch_jobs.JOBS_EVERY_S))
-            await crash(day, random.choice(day.model.living("payments")))
+            await asyncio.sleep(random.uniform(1, batch_jobs.JOBS_EVERY_S))
+            # The handshakes of one burst can really overload the node, but the grace must end before the next.
+            day.model.end(life, batch_jobs.JOBS_EVERY_S)
+            await life.program.exit()
+            await day.until_gone(life)
 
 
 @event(MACHINE)

@@ -13,7 +13,7 @@ from tests.cluster.registrants import HOST, SETTLE_S, Program, Python, Renewing,
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.judge import RESTART
 from tests.ordinary_day.model import TTL_S, Life
-from tests.ordinary_day.production import NAME, OWNERS
+from tests.ordinary_day.production import NAME, OWNERS, Process
 
 GRACE_S = 1
 DRAIN_S = 2
@@ -179,17 +179,20 @@ GRPC = "ledger"
 """The service whose instances serve gRPC. All others serve HTTP."""
 
 
-async def launch(day: Day, program: Program) -> None:
+async def launch(day: Day, program: Program, only: Process | None = None) -> None:
+    """Runs a program with the addresses of all nodes, or with that of `only`."""
     program.day = day
     day.push_async_callback(program.stack.aclose)
     nodes = day.production.nodes
     first = nodes.index(day.next_node())
-    nodes = nodes[first:] + nodes[:first]
+    nodes = [only] if only else nodes[first:] + nodes[:first]
     await program.start([day.production.agent] if isinstance(program, Agent) else nodes)
     await program.wait_for_answer()
 
 
-async def start(day: Day, service: str, *, warm_up_s: float = 0, **options: Any) -> Life:
+async def start(
+    day: Day, service: str, *, warm_up_s: float = 0, only: Process | None = None, **options: Any
+) -> Life:
     """Starts a program, and waits until it is listed. Its server outlives it, so that a call that comes late shows."""
 
     async def answer(request: web.BaseRequest) -> int:
@@ -204,10 +207,10 @@ async def start(day: Day, service: str, *, warm_up_s: float = 0, **options: Any)
     options = {"service": service, "ttl_s": TTL_S, "timeout_s": SETTLE_S, "tls": tls} | options
     program = kind(id, port, "starting" if warm_up_s else "passing", **options)
     if warm_up_s:
-        await launch(day, program)
+        await launch(day, program, only)
         await asyncio.sleep(warm_up_s)
     life = program.life = day.model.begin(service, port, program)
-    await (program.say("passing") if warm_up_s else launch(day, program))
+    await (program.say("passing") if warm_up_s else launch(day, program, only))
     await day.until_listed(life)
     return life
 

@@ -28,6 +28,8 @@ from tests.ordinary_day.production import Process
 
 ENDS_WITHIN_S = TTL_S
 """How long a safeguard may still act after its trigger."""
+BRIEF_OVERLOAD_S = 1
+"""Ordinary work delays a node's event loop for moments, which the day's clock can't see, and which extend TTLs."""
 METRICS = {
     'sessions_postponed{cause="overload"': (DELAY, SHORT_JOBS, RESTART),
     'sessions_postponed{cause="silent_member"': (DELAY, RESTART),
@@ -105,6 +107,8 @@ async def read_metrics(day: Day, node: Process, before: dict[str, float]) -> Non
     now = await scrape(node)
     if now["term"] != before["term"] or not now["has_leader"]:
         day.judge.happened(NEW_LEADER)
+    if now["session_postponement_seconds"] < BRIEF_OVERLOAD_S:
+        now['sessions_postponed{cause="overload"}'] = 0
     for series, value in now.items():
         quiet = before.get(series, 0) if "_total" in series else 0
         if value > quiet and (triggers := triggers_of(series, METRICS)) is not None:
