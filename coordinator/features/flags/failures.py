@@ -141,12 +141,16 @@ class Failures:
         waits_s = ((each.counts_from_ms - now_ms) / 1000 for each in self._crashes.get(service, ()))
         return min([self.tally(service).until - self._now(), *(s for s in waits_s if s > 0)])
 
-    def health(self, service: str, after_revision: int) -> tuple[int, int]:
-        """Returns how many instances are healthy, and how many are healthy, failed, or crashed after the revision."""
-        healthy, failed, *_ = self.tally(service)
-        now_ms = self._node.clock.now_ms()
+    def health(self, service: str, after_revision: int, *, undecided: bool) -> tuple[int, int]:
+        """Returns how many instances are healthy, and how many are healthy, failed, or crashed after the revision.
+
+        With `undecided`, the instances that are still starting, or that may still return, are assumed to fail.
+        """
+        tally, now_ms = self.tally(service), self._node.clock.now_ms()
+        healthy, failed = tally.healthy, tally.failed + undecided * tally.undecided
         crashes = sum(
-            each.revision > after_revision and 0 <= now_ms - each.counts_from_ms < CRASH_MS
+            each.revision > after_revision
+            and now_ms - CRASH_MS < each.counts_from_ms <= now_ms + undecided * RETURN_MS
             for each in self._crashes.get(service, ())
         )
         # Single crashes happen without any flag, whereas a flag that causes one soon causes another.

@@ -255,7 +255,9 @@ class RolloutRunner:
             if stored.name not in self._waiting:
                 self._waiting.add(stored.name)
                 log.info(
-                    "a rollout's step waits for starting instances", flag=stored.name, reason=doubt
+                    "a rollout's step waits for starting or lost instances",
+                    flag=stored.name,
+                    reason=doubt,
                 )
             return CHECK_S
         return due_s
@@ -265,15 +267,14 @@ class RolloutRunner:
     ) -> str | None:
         """Returns a message that says which gate of the rollout is crossed, or None if no gate is crossed.
 
-        With `undecided`, the instances that are still starting count as failed.
+        `Failures.health` explains `undecided`.
         """
         if not rollout.percent or not self._services.ready:
             return None
         for gate in rollout.gates:
             if gate.service is not None and (name := portable_service(gate.service)) in self._gated:
-                healthy, total = self._failures.health(name, stored.kv.mod_revision)
-                total += undecided * self._failures.tally(name).undecided
-                if fault := service_fault(gate, healthy, total):
+                health = self._failures.health(name, stored.kv.mod_revision, undecided=undecided)
+                if fault := service_fault(gate, *health):
                     return fault
         return None
 

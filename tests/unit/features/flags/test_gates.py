@@ -187,6 +187,19 @@ async def test_a_step_waits_while_instances_start(shop):
     await until(lambda: percent() == 100)
 
 
+async def test_a_step_waits_for_the_return_of_lost_instances(shop, monkeypatch):
+    monkeypatch.setattr(failures, "RETURN_MS", 60_000)
+    steps = {"steps": [{"percent": 100, "after_s": 3600}]}
+    await shop.put("/flags/a", FLAG | {"rollout": FLAG["rollout"] | steps})
+    for _ in range(2):
+        await crash(shop)
+        await shop.goes_on(None)
+    with capture_logs() as lines:
+        monkeypatch.setattr(shop.consul.node.ages, "age_ms", lambda _: 3_600_000)
+        await shop.register()
+        await until(lambda: any("step waits" in each["event"] for each in lines))
+
+
 async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
     for _ in range(2):
         await shop.consul.put("agent/service/register", SERVICE)
