@@ -178,17 +178,17 @@ def test_the_next_leader_goes_on_waiting():
     run(1, 3, work)
 
 
-def test_the_next_leader_allows_a_pause_after_early_returns():
+def test_the_next_leader_goes_on_waiting_although_returns_are_rare():
     async def work(world):
         fleet = Fleet(world, 1)
         await fleet.start()
         await all_restart(fleet)
-        await fleet.come_back(LIVE[:8], 2)
+        await fleet.come_back(LIVE[:-5], 2)
         leader = world.settled()
         await leader.life.spawn(leader.engine.transfer_leadership(None, 2))
-        await fleet.come_back(LIVE[8:24], 2)
-        await asyncio.sleep(4)
-        await fleet.come_back(LIVE[24:], 1)
+        for id in LIVE[-5:]:
+            await asyncio.sleep(2)
+            fleet.connect(id)
         await fleet.expect_only_the_dead_to_go()
 
     run(1, 3, work)

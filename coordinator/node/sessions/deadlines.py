@@ -22,7 +22,12 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.disruptions import GAP_S_MAX, Disruptions
+from coordinator.node.sessions.disruptions import (
+    FEW_SESSIONS,
+    GAP_S_MAX,
+    RECONNECTS_S_MAX,
+    Disruptions,
+)
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.policy import Silence
 from coordinator.node.sessions.silences import SilenceNotes
@@ -108,7 +113,8 @@ class Deadlines:
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
-        if outage:
+        # If several sessions are silent, the previous leader may have been waiting for their return.
+        if outage or len(silent_s) > FEW_SESSIONS:
             self.disruptions.add(now)
         self.run(self._adopt_all())
 
@@ -311,7 +317,8 @@ class Deadlines:
             # The time to reconnect extends only the grace. The TTL runs on.
             deadline = self.deadline_of(session)
             deadline += extension.since(deadline - ttl_s)
-            due_at = max(end, min(self.disruptions.reconnecting_until(extension), deadline))
+            latest = min(deadline, end + RECONNECTS_S_MAX)
+            due_at = max(end, min(self.disruptions.reconnecting_until(extension), latest))
         until = self.disruptions.awaited_until(self.ends[session_id], ttl_s, due_at, extension)
         until = max(until, due_at)
         return until if until > end else -math.inf

@@ -64,7 +64,7 @@ PROBATION_TTLS_MIN = 0.25
 PROBATION_TTLS_MAX = 2
 """How long a session is on probation after a keep-alive that was not punctual: the minimum if that happens rarely.
 
-A new session is on probation for one TTL. So a client that renews rarely, or at varying intervals, is never late.
+A new session is on probation for one TTL. So a client that always renews rarely stays on probation.
 """
 
 log = structlog.get_logger()

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from coordinator.node.sessions.disruptions import GAP_S_MAX
+from coordinator.node.sessions.disruptions import GAP_S_MAX, RECONNECTS_S_MAX
 from coordinator.state.commands import SessionOpen
 from tests.support.bus import Bus
 from tests.support.clocks import now
@@ -120,6 +120,21 @@ async def test_a_series_of_disruptions_keeps_no_session_for_its_whole_length() -
 
     async with Bus() as bus:
         assert max(await delays_s(bus, program, 15)) < GAP_S_MAX
+
+
+async def test_a_series_of_disruptions_does_not_keep_a_crashed_session_for_its_ttl() -> None:
+    async with Bus() as bus:
+        node, ids = bus.nodes[1], range(1, 32)
+        for session in ids:
+            await node.propose(SessionOpen(session, 3_600_000, 1000), soon())
+        for _ in range(int(RECONNECTS_S_MAX + GAP_S_MAX)):
+            renewals = await node.keep_alive(ids, soon(), [0] * len(ids))
+            await asyncio.sleep(0.25)
+            for session, renewal in zip(ids, renewals, strict=True):
+                node.connection_lost({session: renewal.attachment})
+            await asyncio.sleep(0.75)
+            ids = range(1, 31)
+        assert [each.id for each in node.state.sessions(0)] == list(ids)
 
 
 @pytest.mark.parametrize("before", ["an election", "a short hang"])
