@@ -10,7 +10,6 @@ import contextlib
 import os
 import re
 import ssl
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -142,6 +141,8 @@ def as_file(content: bytes) -> Iterator[Path]:
             stack.callback(os.close, descriptor)
             file = _DESCRIPTORS / str(descriptor)
         else:
+            import tempfile  # Most programs never need this module, which is slow to import.
+
             file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "certificates.pem")
         file.write_bytes(content)
         yield file
