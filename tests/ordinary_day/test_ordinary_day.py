@@ -7,7 +7,9 @@ import os
 import re
 import shutil
 import time
+from importlib import import_module
 from itertools import count
+from pathlib import Path
 from random import randrange
 
 import pytest
@@ -28,6 +30,9 @@ FORMS = [
     pytest.param(0, id="short", marks=pytest.mark.timeout(900)),
     pytest.param(19 * 60, id="long", marks=pytest.mark.timeout(2400)),
 ]
+
+for module in sorted(Path(__file__).parent.glob("*_events.py")):
+    import_module(f"tests.ordinary_day.{module.stem}")
 
 
 async def live_through(day: Day, seed: int, duration_s: float) -> None:
