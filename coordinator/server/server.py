@@ -303,7 +303,8 @@ class Server:
         """Returns why this member can't serve clients, or an empty string if it can."""
         if self._stopping:
             return "it is stopping"
-        return self._host.waiting or self.node.freshness.problem
+        loading = "" if self._catalog.ready else "it is loading its services"
+        return self._host.waiting or self.node.freshness.problem or loading
 
     def _fail(self, error: BaseException) -> None:
         if not self._failed.done():

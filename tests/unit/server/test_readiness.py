@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from dataclasses import replace
 
@@ -9,6 +10,7 @@ import grpc
 import httpx
 import pytest
 
+from coordinator.catalog.catalog import Catalog
 from coordinator.consensus.folder import FOUNDED
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.node.health import polls
@@ -95,6 +97,20 @@ async def test_a_single_node_takes_all_writes_when_it_is_ready(
     )
     await server._opening
     assert versions == {readiness.READY: VERSION}
+
+
+async def test_a_node_is_not_ready_before_it_can_answer_lookups(tmp_path, start, monkeypatch):
+    loaded, run = asyncio.Event(), Catalog.run
+
+    async def load_slowly(catalog: Catalog) -> None:
+        await loaded.wait()
+        await run(catalog)
+
+    monkeypatch.setattr(Catalog, "run", load_slowly)
+    server = await start(config(tmp_path))
+    await until(lambda: server._not_ready() == "it is loading its services", 30)
+    loaded.set()
+    await until(lambda: not server._not_ready(), 30)
 
 
 @pytest.mark.ci

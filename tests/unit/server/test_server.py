@@ -133,6 +133,7 @@ async def test_a_stopping_node_is_not_ready(
     server = await make(settings)
     await server.start()
     await put(settings.client_address, b"/a")
+    await server._catalog.wait_ready()
     reported = []
     async with httpx.AsyncClient(base_url=f"http://{settings.http_address}") as client:
         reported.append((await client.get("/readyz")).text)
