@@ -91,6 +91,7 @@ class Program:
 
     lost_request_timeout_s: float | None = PAUSE_S
     """How long `say_in_vain` waits for an answer."""
+    link = Link
 
     def __init__(
         self,
@@ -129,7 +130,7 @@ class Program:
         return node.client
 
     async def start(self, nodes: list) -> None:
-        self._links = [Link(self.address_of(node), self._flow, self._flow) for node in nodes]
+        self._links = [self.link(self.address_of(node), self._flow, self._flow) for node in nodes]
         for link in self._links:
             await link.start()
             self.stack.push_async_callback(link.stop)

@@ -34,6 +34,8 @@ class Clock:
         self.starved_s = 0.0
         self.delayed_at = self.starved_at = -math.inf
         """The last starved tick, and the last time at which most of the recent ticks were starved."""
+        self.lag_s = 0.0
+        """How late the last tick was, up to the length of a tick."""
         self._share = 0.0
         self._syncing_since = math.inf
 
@@ -54,7 +56,8 @@ class Clock:
             waits = {pid: waited_s(pid) for pid in pids()}
             ended = time.monotonic()
             delays = [total - before.get(pid, total) for pid, total in waits.items()]
-            no_processor = max(ended - began - TICK_S, *delays) > DELAY_S_MAX
+            self.lag_s = min(ended - began - TICK_S, TICK_S)
+            no_processor = max(self.lag_s, *delays) > DELAY_S_MAX
             slow_disk = ended - self._syncing_since > SYNC_S_MAX
             self.advance(ended - began, starved=no_processor or slow_disk)
             before = waits

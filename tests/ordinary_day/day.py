@@ -20,10 +20,13 @@ from tests.cluster.callers import Servers
 from tests.cluster.registrants import HOST, cancel
 from tests.ordinary_day.judge import Judge
 from tests.ordinary_day.model import Life, Model
+from tests.ordinary_day.network import network
 from tests.ordinary_day.production import Process, Production
 
 SPREAD_S = 5
 """An event begins up to this long after the start of its round, unless it has to wait for another one."""
+LAGS_PER_PAUSE = 20
+"""Bystanders call less often while the test's event loop lags, so that the programs in it can still send keep-alives."""
 
 
 @dataclass(frozen=True)
@@ -38,6 +41,7 @@ class Day(AsyncExitStack):
         super().__init__()
         self.production, self.judge, self.model = production, judge, Model(judge)
         self.clients = production.clients
+        self.link = self.enter_context(network())
         self.grpc_servers = Servers()
         self.push_async_callback(self.grpc_servers.aclose)
         self.ports: dict[str, int] = {}
@@ -76,7 +80,7 @@ class Day(AsyncExitStack):
             while self._open:
                 with self.judge.call(who, *excuses):
                     await call()
-                await asyncio.sleep(pause_s)
+                await asyncio.sleep(pause_s + LAGS_PER_PAUSE * self.judge.clock.lag_s)
             self.judge.require(self.judge.calls[who], f"{who}: no call succeeded")
 
         self.meanwhile(repeat())

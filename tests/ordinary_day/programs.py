@@ -181,7 +181,7 @@ GRPC = "ledger"
 
 async def launch(day: Day, program: Program, only: Process | None = None) -> None:
     """Runs a program with the addresses of all nodes, or with that of `only`."""
-    program.day = day
+    program.day, program.link = day, day.link
     day.push_async_callback(program.stack.aclose)
     nodes = day.production.nodes
     first = nodes.index(day.next_node())

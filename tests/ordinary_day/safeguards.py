@@ -23,13 +23,16 @@ from tests.ordinary_day.judge import (
     UNTRUSTED_CLIENT,
     WRONG_PASSWORDS,
 )
-from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.model import TTL_S, TTL_S_MAX
 from tests.ordinary_day.production import Process
 
 ENDS_WITHIN_S = TTL_S
 """How long a safeguard may still act after its trigger."""
-OVERLOAD_COUNTS_S = 60
-"""An overload shows only at the end of the TTL that it has extended, up to this long afterwards."""
+SHOWS_FOR_S = {
+    'sessions_postponed{cause="overload"}': 60,
+    'sessions_postponed{cause="leader_change"}': TTL_S_MAX,
+}
+"""These causes show only towards the end of the TTL that they have extended, up to this long afterwards."""
 BRIEF_OVERLOAD_S = 1
 """Ordinary work delays a node's event loop for moments, which the day's clock can't see, and which extend TTLs."""
 METRICS = {
@@ -94,7 +97,7 @@ def triggers_of(text: str, table: dict[str, tuple[str, ...]]) -> tuple[str, ...]
 def acts(day: Day, what: str, triggers: tuple[str, ...], detail: str) -> None:
     judge = day.judge
     judge.note(f"a safeguard acts: {what}: {detail}")
-    within_s = OVERLOAD_COUNTS_S if 'cause="overload"' in what else ENDS_WITHIN_S
+    within_s = SHOWS_FOR_S.get(what, ENDS_WITHIN_S)
     allowed = judge.clock.now <= judge.deadline(judge.last(*triggers), within_s)
     judge.require(allowed, f"a safeguard acts without its trigger: {what}", detail)
 

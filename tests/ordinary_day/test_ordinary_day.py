@@ -14,6 +14,8 @@ from random import randrange
 
 import pytest
 
+from tests.cluster import callers
+from tests.cluster.registrants import SETTLE_S
 from tests.ordinary_day import batch_jobs, events, safeguards
 from tests.ordinary_day.bystanders import BYSTANDERS
 from tests.ordinary_day.day import Day
@@ -63,6 +65,7 @@ async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, dur
     need_addresses(*events.ADDRESSES, batch_jobs.NEIGHBOUR)
     # gRPC's own resolver would ask the machine's name server about `localhost`.
     monkeypatch.setenv("GRPC_DNS_RESOLVER", "native")
+    monkeypatch.setattr(callers, "CALL_TIMEOUT_S", SETTLE_S)
     seed = int(os.environ.get("SEED") or randrange(10**9))
     print(f"SEED={seed}; the logs and record.txt are in {tmp_path}")
     with (tmp_path / "record.txt").open("w") as record:
