@@ -26,7 +26,7 @@ from tests.ordinary_day.production import Process, Production
 SPREAD_S = 5
 """An event begins up to this long after the start of its round, unless it has to wait for another one."""
 LAGS_PER_PAUSE = 20
-"""Bystanders call less often while the test's event loop lags, so that the programs in it can still send keep-alives."""
+"""Bystanders call less often while the test's event loop lags, so that its programs can still send keep-alives."""
 
 
 @dataclass(frozen=True)
