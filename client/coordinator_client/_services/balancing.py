@@ -14,6 +14,7 @@ import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from numbers import Number
 from types import TracebackType
 from typing import Protocol, Self
@@ -47,6 +48,8 @@ RING_POINTS = 64
 """The number of points on the ring of a consistent hash for an instance of weight 1."""
 RING_WEIGHT_MAX = 16
 """The largest weight on the ring. If an instance has a greater weight, all weights are scaled down in proportion."""
+RING_SKIPS_PER_POINT = 32
+"""Skipping this many unused points of the ring takes about as long as computing one point."""
 
 Load = Callable[[Instance], int]
 """Returns the number of calls of this program that are under way on an instance."""
@@ -72,7 +75,7 @@ class RoundRobin:
 
     def __init__(self) -> None:
         # `restart_in_child` sets the count at random, so that not all clients start with the same instance.
-        self._count = 0
+        self._count = self._size = 0
         self.restart_in_child()
         forks.register(self)
 
@@ -82,7 +85,9 @@ class RoundRobin:
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
-        self._count += 1
+        # A retry chooses among fewer instances. With a fixed step, the call after it could always meet the failing one.
+        self._count += 1 if len(among) == self._size else random.randrange(len(among))
+        self._size = len(among)
         return among[self._count % len(among)]
 
 
@@ -162,12 +167,19 @@ class ConsistentHash:
 
     def __init__(self) -> None:
         self._among: Sequence[Instance] = ()
-        self._points: list[int] = []
-        self._owners: list[Instance] = []
+        self._owners: dict[str, tuple[int, Instance]] = {}
+        """The number of points and the instance for the name of each instance in `_among`."""
+        self._ring: list[tuple[int, str, int]] = []
+        """The position, name and number of each point. Unused points stay, so that a pause needs no new ring."""
+        self._built: Counter[str] = Counter()
+        """The number of points in `_ring` for each name."""
+        self._skips = 0
         self._warned = False
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
+        if self._skips > RING_SKIPS_PER_POINT * len(self._ring):
+            self._among, self._ring, self._built, self._skips = (), [], Counter(), 0
         if among is not self._among:
             self._build(among)
         if not key and not self._warned:
@@ -177,26 +189,38 @@ class ConsistentHash:
                 "the header or metadata that `hash_key` names",
                 among[0].service,
             )
-        at = bisect_left(self._points, _hash(key or random.randbytes(8)))
-        return self._owners[at % len(self._owners)]
+        at = bisect_left(self._ring, (_hash(key or random.randbytes(8)),))
+        while True:
+            _, name, number = self._ring[at % len(self._ring)]
+            owner = self._owners.get(name)
+            if owner is not None and number < owner[0]:
+                return owner[1]
+            at += 1
+            self._skips += 1
 
     def _build(self, among: Sequence[Instance]) -> None:
         heaviest = max(map(_weight, among))
         scale = min(1.0, RING_WEIGHT_MAX / heaviest) if heaviest else 0.0
         # Instances with weight 0 are on the ring only if there are no others.
         placed = [instance for instance in among if _weight(instance)] or among
-        ring = sorted(
-            (
-                (_hash(f"{name}#{number}".encode()), instance)
-                for instance, name in zip(placed, _names_on_ring(placed), strict=True)
-                for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
-            ),
-            # If an instance has restarted at the same address and its old registration is still listed, both
-            # registrations have the same points. The newer registration then gets the calls.
-            key=lambda point: (point[0], -point[1].create_revision, point[1].id),
-        )
-        self._points = [point for point, _ in ring]
-        self._owners = [owner for _, owner in ring]
+        # If an instance has restarted at the same address and its old registration is still listed, both
+        # registrations have the same name. The newer registration then gets the calls.
+        placed = sorted(placed, key=lambda each: (-each.create_revision, each.id), reverse=True)
+        self._owners = {
+            name: (max(1, round(RING_POINTS * scale * _weight(instance))), instance)
+            for instance, name in zip(placed, _names_on_ring(placed), strict=True)
+        }
+        needed = Counter({name: count for name, (count, _) in self._owners.items()})
+        if needed - self._built:
+            if len(self._built) > 2 * len(needed):
+                self._ring, self._built = [], Counter()
+            self._ring += [
+                (_hash(f"{name}#{number}".encode()), name, number)
+                for name, count in needed.items()
+                for number in range(self._built[name], count)
+            ]
+            self._ring.sort()
+            self._built |= needed
         self._among = among
 
 
@@ -224,19 +248,22 @@ class ZoneFirst:
         return self._then.choose(self._near, load, key)
 
 
+@dataclass(slots=True)
 class _Record:
     """The statistics of this program's own calls to one instance."""
 
-    __slots__ = ("ejections", "failures", "outstanding", "until")
-
-    def __init__(self) -> None:
-        self.outstanding = 0
-        self.failures = 0
-        """The number of failed calls in a row."""
-        self.ejections = 0
-        """The number of ejections without a successful call in between."""
-        self.until = 0.0
-        """The time until which the instance is ejected."""
+    outstanding: int = 0
+    failures: int = 0
+    """The number of failed calls in a row."""
+    ejections: int = 0
+    """The number of ejections without a successful call in between."""
+    ejected_until: float = 0.0
+    until: float = 0.0
+    """The time until which the instance is ejected or paused."""
+    turn: int = 0
+    """Is highest for the instance whose ejection or pause was last begun or confirmed by a failure."""
+    called_since: bool = False
+    """Whether a call has begun since then. The success of an older call does not show that the instance works again."""
 
 
 class Call:
@@ -287,7 +314,7 @@ class Balancer(forks.Checked):
     """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
 
     An instance is healthy if its status is `passing` or `warning`. If this program's calls to an instance keep failing,
-    the balancer ejects the instance: it sends it no calls for a while. If no instance is healthy, the calls go to the
+    the balancer ejects the instance: it prefers the others for a while. If no instance is healthy, the calls go to the
     spare instances (`Instance.spare`). These may still work: they are unhealthy only because the cluster has lost
     contact with them.
     """
@@ -322,9 +349,17 @@ class Balancer(forks.Checked):
         self._seen: Sequence[Instance] | None = None
         self._healthy: tuple[Instance, ...] = ()
         """The healthy instances, or the spare instances if no instance is healthy."""
+        self._by_identity: dict[tuple[object, ...], Instance] = {}
+        """The instances in `_healthy`."""
+        self._untroubled: tuple[Instance, ...] = ()
+        """The instances in `_healthy` that are neither ejected nor paused."""
         self._candidates: tuple[Instance, ...] = ()
+        """The instances in `_untroubled`, and those that `share_max` does not allow to be avoided."""
+        self._narrowed: tuple[Instance, ...] = ()
+        """The last result of `_narrow`."""
+        self._turns = 0
         self._fresh_until = 0.0
-        """The time at which the next ejection ends, so that `_candidates` must be computed again."""
+        """The time at which the next ejection or pause ends, so that `_candidates` must be computed again."""
         forks.register_lock(self)
 
     def restart_in_child(self) -> None:
@@ -345,7 +380,7 @@ class Balancer(forks.Checked):
 
         `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID is converted to a
         string, so 42 and "42" are the same key. An instance for which `avoid` returns True only gets the call if there
-        is no other instance.
+        is no other instance, not even an ejected one. A retry should avoid the instances that it has tried.
         """
         if not isinstance(key, (str, bytes, bytearray, memoryview)):
             if not (isinstance(key, Number | UUID) and is_user_id(key)):
@@ -353,91 +388,104 @@ class Balancer(forks.Checked):
                     f"key is str or bytes, a finite number or a UUID, not {type(key).__name__}"
                 )
             key = text(key)
-        wanted = validation.to_bytes(key, "key")
+        return self._pick(validation.to_bytes(key, "key"), avoid)
+
+    def _pick(
+        self, key: bytes, avoid: Callable[[Instance], bool] | None, retry: bool = False
+    ) -> Call:
+        """Like `pick`. A call has few retries, so a `retry` prefers untroubled instances regardless of `share_max`."""
         with self._lock:
-            candidates = self._refresh()
-            if not candidates:
+            among = self._refresh()
+            if not among:
                 raise NoInstance("no instance of the service is healthy")
             if avoid is not None:
-                others = tuple(
-                    instance
-                    for instance in candidates
-                    if not validation.no_coroutine(avoid(instance), "avoid")
-                )
-                if 0 < len(others) < len(candidates):
-                    candidates = others
-            chosen = self._policy.choose(candidates, self._load, wanted)
-            self._record(chosen).outstanding += 1
+                best = self._untroubled if retry else ()
+                among = self._narrow(avoid, best, among, self._healthy) or among
+            chosen = self._policy.choose(among, self._load, key)
+            record = self._record(chosen)
+            record.outstanding += 1
+            record.called_since = True
         return Call(self, chosen)
 
+    def _narrow(
+        self, avoid: Callable[[Instance], bool], *groups: tuple[Instance, ...]
+    ) -> tuple[Instance, ...]:
+        """Returns the instances that are not avoided, from the first group that has any."""
+        for group in groups:
+            if left := tuple(i for i in group if not validation.no_coroutine(avoid(i), "avoid")):
+                if left != self._narrowed:
+                    self._narrowed = left
+                return group if len(left) == len(group) else self._narrowed
+        return ()
+
     def instances(self) -> tuple[Instance, ...]:
-        """Returns the instances that can get a call now."""
+        """Returns the instances among which `pick` chooses now, unless it is told to avoid them."""
         with self._lock:
             return self._refresh()
 
     def note(self, instance: Instance, ok: bool | None) -> None:
         """Records the result of a call. `Call.done` calls this method."""
         with self._lock:
-            record = self._record(instance)
+            record, rule = self._record(instance), self._ejection
             record.outstanding = max(0, record.outstanding - 1)
             if ok:
                 record.failures = record.ejections = 0
-            elif ok is False and self._ejection is not None:
+                if record.until and record.called_since:
+                    record.until = record.ejected_until = self._fresh_until = 0.0
+            elif ok is False and rule is not None:
                 record.failures += 1
-                if record.failures >= self._ejection.failures:
-                    self._eject(record, self._ejection)
+                if record.failures >= rule.failures:
+                    now = self._clock()
+                    if record.ejected_until <= now:
+                        record.ejections += 1
+                        pause_s = min(rule.pause_s * record.ejections, rule.pause_s_max)
+                        record.ejected_until = now + pause_s
+                    self._pause(instance, record.ejected_until)
 
-    def _eject(self, record: _Record, ejection: Ejection) -> None:
-        now = self._clock()
-        if record.until > now:
-            return  # the call had started before the ejection
-        if len(self._ejected(now)) >= self._ejected_max(ejection):
-            return
-        # After the ejection has ended, a single further failure ejects the instance again.
-        record.failures = ejection.failures - 1
-        record.ejections += 1
-        record.until = now + min(ejection.pause_s * record.ejections, ejection.pause_s_max)
-        self._fresh_until = 0.0
-
-    def _ejected(self, now: float) -> list[_Record]:
-        """Returns the records of the healthy instances that are ejected."""
-        records = (self._records.get(_identity(instance)) for instance in self._healthy)
-        return [record for record in records if record is not None and record.until > now]
-
-    def _ejected_max(self, ejection: Ejection) -> int:
-        if len(self._healthy) < 2 or not ejection.share_max:
-            return 0
-        return max(int(ejection.share_max * len(self._healthy)), 1)
+    def _pause(self, instance: Instance, until: float) -> None:
+        """Prefers other instances until the given time, as far as `share_max` allows."""
+        with self._lock:
+            record = self._record(instance)
+            record.until = max(record.until, until)
+            record.turn = self._turns = self._turns + 1
+            record.called_since = False
+            self._fresh_until = 0.0
 
     def _refresh(self) -> tuple[Instance, ...]:
         now = self._clock()
         present = self._instances()
-        if present is self._seen and now < self._fresh_until:
-            return self._candidates
         if present is not self._seen:
-            self._seen = present
-            self._healthy = usable(filter(self._accepts, present))
-            known = {_identity(instance) for instance in present}
-            self._records = {
-                identity: record
-                for identity, record in self._records.items()
-                if identity in known or record.outstanding
-            }
-            if self._ejection is not None:
-                # If instances were removed, the ejected ones may now exceed `share_max`. End the ejections that would
-                # end first.
-                ejected = sorted(self._ejected(now), key=lambda record: record.until)
-                for record in ejected[: max(0, len(ejected) - self._ejected_max(self._ejection))]:
-                    record.until = 0.0
-        untils = {
-            identity: record.until
-            for identity, record in self._records.items()
-            if record.until > now
-        }
-        candidates = tuple(i for i in self._healthy if _identity(i) not in untils)
-        self._candidates = candidates or self._healthy
-        self._fresh_until = min(untils.values(), default=float("inf"))
+            self._adopt(present)
+        elif now < self._fresh_until:
+            return self._candidates
+        listed = self._by_identity
+        troubled = {i: r for i, r in self._records.copy().items() if r.until > now and i in listed}
+        share = (self._ejection or Ejection).share_max
+        bound = max(int(share * len(listed)), 1) if share else 0
+        # Ejections rank before pauses, and new failures before old ones. So an instance that has stopped working takes
+        # the place of one that may have recovered.
+        ranked = sorted(
+            troubled, key=lambda i: (troubled[i].ejected_until <= now, -troubled[i].turn)
+        )
+        avoided = set(ranked[:bound])
+        candidates = tuple(each for i, each in listed.items() if i not in avoided) or self._healthy
+        if candidates != self._candidates:
+            self._candidates = candidates
+        self._untroubled = tuple(each for i, each in listed.items() if i not in troubled)
+        self._fresh_until = min((each.until for each in troubled.values()), default=float("inf"))
         return self._candidates
+
+    def _adopt(self, present: Sequence[Instance]) -> None:
+        """Takes a new list of instances, and forgets the failures of those about which it has good news."""
+        self._seen, before = present, self._by_identity
+        self._healthy = usable(filter(self._accepts, present))
+        self._by_identity = {_identity(each): each for each in self._healthy}
+        for identity, record in self._records.copy().items():
+            old, new = before.get(identity), self._by_identity.get(identity)
+            if old is None or new is None or _has_recovered(old, new):
+                del self._records[identity]
+                if record.outstanding:
+                    self._records[identity] = _Record(record.outstanding)
 
     def _record(self, instance: Instance) -> _Record:
         identity = _identity(instance)
@@ -459,6 +507,11 @@ def _identity(instance: Instance) -> tuple[object, ...]:
     """
     ports = instance.port, *instance.ports.values()
     return instance.id, instance.create_revision, instance.address, ports, instance.version
+
+
+def _has_recovered(old: Instance, new: Instance) -> bool:
+    """Returns whether an instance has registered again with another session, or its status has improved."""
+    return new.session != old.session or (new.healthy, new.passing) > (old.healthy, old.passing)
 
 
 def _names_on_ring(instances: Sequence[Instance]) -> list[str]:

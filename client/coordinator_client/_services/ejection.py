@@ -16,7 +16,7 @@ from coordinator_common import validation
 class Ejection:
     """The rule by which a balancer ejects an instance whose calls fail, that is, stops calling it for a while.
 
-    An ejected instance gets no calls from this balancer for a while, although the cluster lists it as healthy.
+    An ejected instance only gets the calls that avoid all other instances, such as retries.
     """
 
     failures: int = 5
@@ -29,7 +29,7 @@ class Ejection:
     """
     pause_s_max: float = 300.0
     share_max: float = 0.5
-    """The largest fraction of the instances that may be ejected at once.
+    """The largest fraction of the instances that are avoided at once, whether ejected or paused by `http_transport`.
 
     If there are two or more instances, any fraction above 0 lets at least one be ejected.
     """

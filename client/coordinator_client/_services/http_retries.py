@@ -5,6 +5,7 @@ This module needs httpx, so only the HTTP transports import it.
 
 from __future__ import annotations
 
+import math
 import random
 import ssl
 import time
@@ -13,7 +14,7 @@ from email.utils import parsedate_to_datetime
 
 import httpx
 
-__all__ = ["Attempts", "blames_instance", "retry_after_s"]
+__all__ = ["Attempts", "blames_instance", "never_sent", "retry_after_s"]
 
 IDEMPOTENT = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"})
 """The idempotent methods: RFC 9110, section 9.2.2."""
@@ -40,14 +41,16 @@ class Attempts:
         self._retries = retries
         self._clock = clock
         self._end = clock() + retry_s
-        self._rounds = 0
+        self._pause_s = PAUSE_S
+        self._soonest_s = math.inf
+        """The shortest wait that any instance which got the request in this round has asked for."""
 
     def after_error(self, error: httpx.TransportError, others: bool) -> float | None:
         """Returns how many seconds to wait before the next attempt; None if the request must not be tried again.
 
         `others` says whether there are instances that the request was not sent to yet.
         """
-        if _never_sent(error):
+        if never_sent(error):
             # If the instance's certificate is not trusted, another instance may help, but waiting does not.
             distrusted = isinstance(_reason(error), ssl.SSLCertVerificationError)
             return self._pause(others) if others or not distrusted else None
@@ -57,13 +60,15 @@ class Attempts:
             return None
         if not (self.repeatable or (self._replayable and _never_begun(error))):
             return None
+        self._soonest_s = 0.0
         return self._pause(others) if self._count() else None
 
     def after_refusal(self, retry_after_s: float, others: bool) -> float | None:
         """Like `after_error`, but for an instance that has answered that it accepts no requests now."""
         if not self.repeatable:
             return None
-        pause_s = self._pause(others, 0.0 if others else retry_after_s)
+        self._soonest_s = min(self._soonest_s, retry_after_s)
+        pause_s = self._pause(others, self._soonest_s)
         return pause_s if pause_s is not None and self._count() else None
 
     def _count(self) -> bool:
@@ -73,9 +78,8 @@ class Attempts:
     def _pause(self, others: bool, at_least_s: float = 0.0) -> float | None:
         pause_s = 0.0
         if not others:
-            pause_s = min(PAUSE_S * 2**self._rounds, PAUSE_S_MAX) * random.uniform(0.5, 1.0)
-            self._rounds += 1
-        pause_s = max(pause_s, at_least_s)
+            pause_s = max(self._pause_s * random.uniform(0.5, 1.0), at_least_s)
+            self._pause_s, self._soonest_s = min(2 * self._pause_s, PAUSE_S_MAX), math.inf
         return pause_s if self._clock() + pause_s < self._end else None
 
 
@@ -120,7 +124,8 @@ def _can_replay(request: httpx.Request) -> bool:
     return True
 
 
-def _never_sent(error: httpx.TransportError) -> bool:
+def never_sent(error: BaseException | None) -> bool:
+    """Returns whether the error occurred before the instance could see the request."""
     return isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
 
 

@@ -8,7 +8,7 @@ gone.
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import httpx
@@ -18,7 +18,12 @@ from coordinator_client._process import forks, signals
 from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
 from coordinator_client._services.grpc_channels.subchannels import target_of
 from coordinator_client._services.grpc_channels.view import View
-from coordinator_client._services.http_retries import Attempts, blames_instance, retry_after_s
+from coordinator_client._services.http_retries import (
+    Attempts,
+    blames_instance,
+    never_sent,
+    retry_after_s,
+)
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client._sync.cleanup import Cleanup
@@ -28,7 +33,7 @@ from coordinator_common import validation
 __all__ = ["BalancedTransport", "Connections"]
 
 PAUSE_S = 1.0
-"""How long an instance gets no requests after a failure, unless there is no other instance."""
+"""How long other instances are preferred to one whose connection has failed."""
 PAUSE_S_MAX = 60.0
 """The longest time without requests that an instance can demand with the header `Retry-After`."""
 BODY_SIZE_BYTES_MAX = 1024 * 1024
@@ -69,6 +74,7 @@ class _Target(NamedTuple):
 
     id: str
     create_revision: int
+    session: int
     endpoint: str
 
 
@@ -109,14 +115,14 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         self._retries = validation.whole(retries, "retries")
         self._retry_s = validation.wait(retry_s, "retry_s")
         self._accepts = accepting(tag, zone)
-        self._balancer = Balancer(self._list, policy, ejection=ejection)
+        self._balancer = Balancer(self._list, policy, ejection=ejection, clock=io.now_s)
         self._seen: Sequence[Instance] | None = None
         self._listed: tuple[Instance, ...] = ()
         self._targets: frozenset[_Target] = frozenset()
         """The targets that can get requests."""
         self._pools: dict[_Target, _Pool] = {}
-        self._paused: dict[_Target, float] = {}
-        """Maps each target that has failed to the end of its pause. Until then, other targets are preferred."""
+        self._news = io.Flag()
+        """Is set and replaced when a target is added, and set when the transport closes. Retries wait for it."""
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._changes = view.changes()
@@ -138,28 +144,50 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
                 f"this transport calls {self._host} alone, not {request.url.host or 'no host'}: for others, give the "
                 f"client this one as mounts={{'all://{self._host}': …}}"
             )
-        attempts = Attempts(request, self._retries, self._retry_s)
+        failed: dict[_Target, _Exchange] = {}
+        served_by = None
+        try:
+            response = self._send(request, failed)
+            if failed and response.status_code < 500:
+                served_by = self._target(response.extensions["instance"])
+            return response
+        finally:
+            # A request that fails at several instances and succeeds at none may itself be at fault, so it pauses none.
+            if served_by is not None or len(failed) == 1:
+                for target, exchange in failed.items():
+                    if target != served_by:
+                        exchange.pause()
+
+    def _send(self, request: httpx.Request, failed: dict[_Target, _Exchange]) -> httpx.Response:
+        """Makes all attempts, and enters the last failed attempt at each target in `failed`."""
+        attempts = Attempts(request, self._retries, self._retry_s, io.now_s)
         tried: set[_Target] = set()
         while True:
+            exchange = None
             try:
-                response, pause_s = self._attempt(request, attempts, tried)
+                exchange = self._begin(request, tried)
+                exchange.counts = exchange.target not in failed
+                response, pause_s = self._attempt(request, exchange, attempts.repeatable)
             except httpx.TransportError as error:
                 signals.pass_on()
-                others = self._has_others(tried)
+                if exchange is not None and blames_instance(error):
+                    failed[exchange.target] = exchange
+                others, news = self._outlook(tried)
                 wait_s = None if self._closed.is_set() else attempts.after_error(error, others)
                 if wait_s is None:
                     raise
             else:
                 if pause_s is None:
                     return response
-                others = self._has_others(tried)
+                exchange.pause_s = max(PAUSE_S, min(pause_s, PAUSE_S_MAX))
+                failed[exchange.target] = exchange
+                others, news = self._outlook(tried)
                 wait_s = attempts.after_refusal(pause_s, others)
                 if wait_s is None:
                     return response
                 response.close()
-            if not others:
+            if not others and not news.wait(wait_s):
                 tried.clear()
-                self._closed.wait(wait_s)
 
     def close(self) -> None:
         """Ends all connections."""
@@ -168,6 +196,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
 
     def _shut_down(self) -> None:
         self._closed.set()
+        self._news.set()
         self._changes.close()
         if self._worker is not None:
             self._worker.join(JOIN_S)
@@ -178,24 +207,23 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         self._pools = {}
 
     def _attempt(
-        self, request: httpx.Request, attempts: Attempts, tried: set[_Target]
+        self, request: httpx.Request, exchange: _Exchange, repeatable: bool
     ) -> tuple[httpx.Response, float | None]:
         """Sends a request to one instance.
 
         Returns the response and a pause. If the instance answered that it accepts no requests now, the pause is the
         number of seconds for which it wants to be left alone. Otherwise the pause is None.
         """
-        exchange = self._begin(request, tried)
         try:
             response = exchange.pool.transport.handle_request(
                 _addressed(request, exchange.target, self._host)
             )
             response.extensions["instance"] = exchange.call.instance
             if response.status_code >= 500:
-                exchange.call.done(False)
+                exchange.blame()
             assert isinstance(response.stream, httpx.SyncByteStream)
             body = response.stream = _Body(response.stream, exchange)
-            if attempts.repeatable and _is_small(response):
+            if repeatable and _is_small(response):
                 content = bytearray()
                 for part in body:
                     content += part
@@ -210,14 +238,14 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             # `Retry-After`. So a 503 without that header also counts as a refusal if the view no longer lists the
             # instance as usable.
             pause_s = None if exchange.target in self._present() else 0.0
-        if pause_s is not None:
-            self._pause(exchange.target, max(PAUSE_S, min(pause_s, PAUSE_S_MAX)))
+        exchange.returned = True
         return response, pause_s
 
     def _begin(self, request: httpx.Request, tried: set[_Target]) -> _Exchange:
         key = "" if self._hash_key is None else request.headers.get(self._hash_key, "")
+        avoid = (lambda instance: self._target(instance) in tried) if tried else None
         try:
-            call = self._balancer.pick(key, avoid=self._avoided(tried))
+            call = self._balancer._pick(key.encode(), avoid, retry=bool(tried))
         except errors.NoInstance:
             signals.pass_on()
             which = "" if self._port is None else f" with a TCP port {self._port}"
@@ -236,31 +264,15 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             pool.outstanding += 1
         return _Exchange(self, call, target, pool)
 
-    def _avoided(self, tried: set[_Target]) -> Callable[[Instance], bool] | None:
-        """Returns a function that tells whether to avoid an instance; None if no instance has to be avoided.
-
-        An avoided instance only gets the request if there is no other instance.
-        """
-        if not (tried or self._paused):
-            return None
-        now = io.now_s()
+    def _outlook(self, tried: set[_Target]) -> tuple[bool, io.Flag]:
+        """Returns whether a target has not been tried yet, and a flag that is set when another one is added."""
+        self._list()
         with self._mutex:
-            self._paused = {t: until for t, until in self._paused.items() if until > now}
-            avoided = tried | self._paused.keys()
-        if all(self._target(instance) in avoided for instance in self._balancer.instances()):
-            avoided = tried
-        return lambda instance: self._target(instance) in avoided
-
-    def _has_others(self, tried: set[_Target]) -> bool:
-        return any(self._target(instance) not in tried for instance in self._balancer.instances())
-
-    def _pause(self, target: _Target, pause_s: float) -> None:
-        with self._mutex:
-            self._paused[target] = io.now_s() + pause_s
+            return not self._targets <= tried, self._news
 
     def _target(self, instance: Instance) -> _Target:
         endpoint = target_of(instance, self._port) or ""
-        return _Target(instance.id, instance.create_revision, endpoint)
+        return _Target(instance.id, instance.create_revision, instance.session, endpoint)
 
     # --- instances ------------------------------------------------------------------------------
 
@@ -275,7 +287,11 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
                     for instance in present
                     if self._accepts(instance) and target_of(instance, self._port) is not None
                 )
+                before = self._targets
                 self._targets = frozenset(map(self._target, usable(self._listed)))
+                if self._targets - before:
+                    news, self._news = self._news, io.Flag()
+                    news.set()
             return self._listed
 
     def _present(self) -> frozenset[_Target]:
@@ -285,6 +301,8 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
     def _follow(self) -> None:
         with signals.suppress(errors.CoordinatorError):
             for _ in self._changes:
+                # The balancer must also see an instance fail and recover between two requests.
+                self._balancer.instances()
                 self._close_gone()
 
     def _close_gone(self) -> None:
@@ -300,12 +318,10 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         for pool in pools:
             pool.transport.close()
 
-    def end(self, target: _Target, pool: _Pool, error: BaseException | None) -> None:
-        """Called when a request has ended. Pauses a target that has failed, and closes obsolete connections."""
+    def end(self, target: _Target, pool: _Pool) -> None:
+        """Called when a request has ended. Closes obsolete connections."""
         with self._mutex:
             pool.outstanding -= 1
-        if isinstance(error, httpx.TransportError) and blames_instance(error):
-            self._pause(target, PAUSE_S)
         if target not in self._present():
             self._close_gone()
 
@@ -321,15 +337,32 @@ class _Exchange:
         self.pool = pool
         self._transport = transport
         self._ended = False
+        self.pause_s = PAUSE_S
+        self.counts = True
+        """Whether a failure counts towards ejection. A request counts only once at each instance."""
+        self.returned = False
+        """Whether the attempt is over, so that only the rest of a streamed response can still fail."""
+
+    def blame(self) -> None:
+        """Reports a failure to the balancer."""
+        self.call.done(False if self.counts else None)
+
+    def pause(self) -> None:
+        """Lets other requests prefer other instances."""
+        self._transport._balancer._pause(self.call.instance, io.now_s() + self.pause_s)
 
     def end(self, error: BaseException | None = None) -> None:
         """Ends the request; `error` is the exception if the request failed. Only the first call has an effect."""
         if self._ended:
             return
         self._ended = True
-        failed = isinstance(error, httpx.TransportError) and blames_instance(error)
-        self.call.done(True if error is None else False if failed else None)
-        self._transport.end(self.target, self.pool, error)
+        if isinstance(error, httpx.TransportError) and blames_instance(error):
+            self.blame()
+            # In these cases, no retry can show that the request was at fault.
+            if self.returned or never_sent(error):
+                self.pause()
+        self.call.done(True if error is None else None)
+        self._transport.end(self.target, self.pool)
 
 
 class _Body(httpx.SyncByteStream):

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import random
 import threading
 from collections.abc import Sequence
 from dataclasses import replace
@@ -24,6 +25,7 @@ from coordinator_client import (
     Weighted,
     ZoneFirst,
 )
+from coordinator_client._services import balancing
 from coordinator_client._services.balancing import Load
 from tests.unit.client.children import in_child
 
@@ -213,7 +215,9 @@ def test_calls_without_a_key_are_spread_with_one_warning(caplog) -> None:
         ({"ports": {"grpc": 91}}, True),
         ({"version": "2"}, True),
         ({"create_revision": 9}, True),
-        ({"tags": ("blue",), "mod_revision": 9, "session": 9}, False),
+        ({"session": 9}, True),
+        ({"tags": ("blue",), "mod_revision": 9}, False),
+        ({"state": InstanceState("warning")}, False),
     ],
     ids=str,
 )
@@ -227,6 +231,51 @@ def test_an_ejection_ends_with_its_run(change: dict, is_new_run: bool) -> None:
     world.instances = (replace(old, **change), other)
     late.done(False)
     assert balancer.instances() == (world.instances if is_new_run else (other,))
+
+
+def test_earlier_lists_have_no_effect_on_the_ring(monkeypatch) -> None:
+    monkeypatch.setattr(balancing, "RING_POINTS", 2)
+    monkeypatch.setattr(balancing, "RING_SKIPS_PER_POINT", 1)
+    chance, used = random.Random(1), ConsistentHash()
+    for step in range(100):
+        numbers = chance.sample(range(step, step + 8), chance.randint(1, 6))
+        among = [make(number, weight=chance.choice((0, 1, 5, 40))) for number in numbers]
+        fresh = ConsistentHash()
+        for key in (chance.randbytes(4) for _ in range(20)):
+            assert used.choose(among, id, key) is fresh.choose(among, id, key)
+        assert len(used._built) <= 3 * 6
+
+
+@pytest.mark.parametrize("policy", [ConsistentHash(), ZoneFirst("z", ConsistentHash())], ids=type)
+def test_avoiding_instances_computes_no_point_of_the_ring(monkeypatch, policy: Policy) -> None:
+    balancer = World(*map(make, range(6))).balancer(policy, ejection=Ejection(failures=1))
+    balancer.pick("key").done()
+    hashed, real = set(), balancing._hash
+    monkeypatch.setattr(balancing, "_hash", lambda content: hashed.add(content) or real(content))
+    for _ in range(20):
+        call = balancer.pick("key")
+        call.done(False)
+        balancer.pick("key", avoid=call.instance.__eq__).done()
+    assert hashed == {b"key"}
+
+
+def test_an_instance_that_stops_takes_the_place_of_an_ejected_one() -> None:
+    world = World(make(1), make(2))
+    balancer = world.balancer()
+    fail(balancer, "i-1", 5)
+    fail(balancer, "i-2", 5)
+    assert spread(balancer, 4) == {"i-1": 4}
+
+
+def test_only_the_success_of_a_later_call_ends_an_ejection() -> None:
+    first, second = both = make(1), make(2)
+    balancer = World(*both).balancer()
+    earlier = balancer.pick(avoid=second.__eq__)
+    fail(balancer, first.id, 5)
+    earlier.done()
+    assert balancer.instances() == (second,)
+    balancer.pick(avoid=second.__eq__).done()
+    assert balancer.instances() == both
 
 
 def test_weights_on_the_ring() -> None:
@@ -358,7 +407,6 @@ def test_the_limit_of_avoided_instances_follows_removals() -> None:
     world.instances = world.instances[:4]
     assert {instance.id for instance in balancer.instances()} == {"i-1", "i-4"}
     world.instances = (*world.instances, make(7), make(8))
-    fail(balancer, "i-1", 1)  # one more failure is enough
     assert {instance.id for instance in balancer.instances()} == {"i-4", "i-7", "i-8"}
 
 

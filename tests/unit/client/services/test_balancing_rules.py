@@ -1,0 +1,222 @@
+"""Ejections, pauses and retries never make a call worse. The HTTP transport runs on a simulated clock and network."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Iterator
+from dataclasses import replace
+
+import httpx
+import pytest
+
+import coordinator_client as api
+from coordinator_client._async.balanced_http import BalancedTransport
+from coordinator_client._transport import io_async
+from tests.support.clocks import VirtualClockLoop
+from tests.unit.client.services.grpc_channels.echoes import SERVICE, AioView, as_status
+
+POLICIES = {
+    "round-robin": api.RoundRobin,
+    "weighted": api.Weighted,
+    "least-outstanding": api.LeastOutstanding,
+    "power-of-two": api.PowerOfTwo,
+    "hash": api.ConsistentHash,
+    "zone": lambda: api.ZoneFirst("z1", at_least=2),
+    "zone-hash": lambda: api.ZoneFirst("z1", api.ConsistentHash()),
+}
+RETRIES = 3
+
+
+def make(port: int, weight: int = 1) -> api.Instance:
+    return api.Instance(SERVICE, f"i{port}", "127.0.0.1", port, zone=f"z{port % 2}", weight=weight)
+
+
+class Service:
+    """Instances and their caller. A fault belongs to an instance's port, or to a path at all instances."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop, self.run, self.view = loop, loop.run_until_complete, AioView()
+        self.faults: dict[int, str] = {}
+        self.reached: list[int] = []
+        """The ports of the last request's attempts."""
+
+    def start(self, count: int, **options) -> None:
+        async def create() -> BalancedTransport:
+            return BalancedTransport(self.view, SERVICE, self, hash_key="user", **options)
+
+        self.transport = self.run(create())
+        self.show(*map(make, range(1, count + 1)))
+
+    def open(self) -> httpx.MockTransport:
+        return httpx.MockTransport(self.answer)
+
+    async def answer(self, request: httpx.Request) -> httpx.Response:
+        self.reached.append(request.url.port)
+        match self.faults.get(request.url.port, request.url.path[1:]).split("-"):
+            case ["down"]:
+                raise httpx.ConnectError("refused")
+            case ["slow"]:
+                await asyncio.sleep(0.2)
+                raise httpx.ReadTimeout("no answer")
+            case ["busy", seconds]:
+                return httpx.Response(503, headers={"Retry-After": seconds})
+            case ["bug"]:
+                return httpx.Response(500)
+        return httpx.Response(200, text="ok")
+
+    def ask(self, path: str = "", method: str = "GET") -> bool:
+        """Returns whether a request succeeds."""
+        self.reached = []
+        headers = {"user": str(random.random())}
+        request = httpx.Request(method, f"http://{SERVICE}/{path}", headers=headers)
+        try:
+            response = self.run(self.transport.handle_async_request(request))
+        except httpx.TransportError:
+            return False
+        self.run(response.stream.aclose())
+        return response.is_success
+
+    def show(self, *instances: api.Instance) -> None:
+        self.view.show(*instances)
+        self.wait(0.001)
+
+    def wait(self, time_s: float) -> None:
+        self.run(asyncio.sleep(time_s))
+
+    def avoided(self) -> set[int]:
+        in_use = self.transport._balancer.instances()
+        return {each.port for each in self.view.instances() if each not in in_use}
+
+
+@pytest.fixture
+def service(monkeypatch) -> Iterator[Service]:
+    service, state = Service(VirtualClockLoop()), random.getstate()
+    random.seed(0)
+    monkeypatch.setattr(io_async, "now_s", service.loop.time)
+    yield service
+    random.setstate(state)
+    service.run(service.transport.aclose())
+    service.loop.close()
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 8))]
+)
+@pytest.mark.ci
+def test_no_history_of_failures_makes_a_call_worse(service: Service, policy: str, seed: int):
+    random.seed(f"{policy} {seed}")
+    rule = (api.Ejection(2), api.Ejection(), api.Ejection(2, share_max=0.2), None)[seed % 4]
+    service.start(random.randint(2, 5), policy=POLICIES[policy](), ejection=rule, retry_s=2)
+    for step in range(100, 400 if seed else 180):
+        listed = service.view.instances()
+        one, *others = random.sample(listed, len(listed))
+        match random.choice(("fault", "fault", "repair", "path", "path", "list", "news", "time")):
+            case "fault":
+                service.faults[one.port] = random.choice(("down", "slow", "busy-1", "busy-60"))
+            case "repair":
+                service.faults.pop(one.port, None)
+            case "path":
+                for _ in range(random.randint(1, 4)):
+                    service.ask(random.choice(("bug", "busy-60")), random.choice(("GET", "POST")))
+            case "list":
+                grown = (*listed, make(step, random.randrange(3)))
+                service.show(*(others if len(listed) > random.randint(1, 6) else grown))
+            case "news":
+                if random.random() < 0.5:
+                    one = replace(one, session=step)
+                else:
+                    service.show(as_status(one, "critical"), *others)
+                service.show(one, *others)
+                assert one.port not in service.avoided(), "news must end a back-off"
+            case "time":
+                service.wait(random.choice((0.5, 2, 30)))
+        faults = [service.faults.get(each.port) for each in service.view.instances()]
+        if None in faults and sum(each not in (None, "down") for each in faults) <= RETRIES:
+            assert service.ask(), "an instance works, and the retries suffice to find it"
+            assert len({*service.reached}) == len(service.reached)
+        assert len(service.avoided()) <= max(1, (rule or api.Ejection).share_max * len(faults))
+        if step % 20 == 19:
+            service.faults.clear()
+            service.wait(api.Ejection.pause_s_max)
+            assert not service.avoided(), "every back-off must end"
+            for each in service.view.instances():
+                service.transport._balancer.note(each, True)
+            assert not service.ask(random.choice(("bug", "slow", "busy-0", "busy-60")))
+            assert not service.avoided(), "a request's trouble must stay with it"
+
+
+@pytest.mark.parametrize("path", ["busy-60", "busy-0", "slow"])
+def test_a_request_that_fails_everywhere_pauses_no_instance(service: Service, path: str):
+    service.start(5, retries=40)
+    assert not service.ask(path) and not service.avoided()
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize(
+    ("fault", "pause_s"), [("down", 1), ("slow", 1), ("busy-30", 30), ("busy-999", 60)]
+)
+def test_an_instance_that_fails_alone_is_paused(service: Service, method, fault, pause_s):
+    service.start(3)
+    service.faults[1] = fault
+    for _ in range(3):
+        service.ask(method=method)
+    service.wait(pause_s - 0.1)
+    assert service.avoided() == {1}
+    service.wait(0.2)
+    assert not service.avoided()
+
+
+def test_a_retry_reaches_an_instance_that_a_bad_path_has_ejected(service: Service):
+    service.start(2)
+    for _ in range(10):
+        service.ask("bug")
+    (stopped,) = {1, 2} - service.avoided()
+    service.faults[stopped] = "down"
+    assert service.ask() and service.avoided() == {stopped}
+
+
+def test_a_retry_skips_the_failing_instances_beyond_the_bound(service: Service):
+    service.start(10)
+    service.faults = dict.fromkeys(range(1, 10), "busy-60")
+    for _ in range(40):
+        service.ask(method="POST")
+    assert all(service.ask() and len(service.reached) <= 2 for _ in range(20))
+
+
+def test_retries_do_not_steer_all_first_attempts_to_a_failing_instance(service: Service):
+    service.start(3)
+    service.faults = {1: "down", 2: "down"}
+    assert sum(service.ask() and service.reached == [3] for _ in range(60)) > 10
+
+
+def test_calls_leave_their_zone_only_while_its_instance_fails(service: Service):
+    service.start(2, policy=api.ZoneFirst("z1"))
+    service.ask("busy-60")
+    assert service.ask() and service.reached == [1]
+    service.faults[1] = "down"
+    assert service.ask() and service.reached == [1, 2]
+    service.faults.clear()
+    service.wait(1.1)
+    assert service.ask() and service.reached == [1]
+
+
+def test_a_new_instance_ends_the_wait_for_a_retry(service: Service):
+    service.start(1)
+    service.faults[1], began = "busy-8", service.loop.time()
+    service.loop.call_later(1, service.view.show, make(1), make(2))
+    assert service.ask() and service.reached == [1, 2] and service.loop.time() < began + 1.1
+
+
+def test_a_long_retry_after_prevents_no_retry_at_another_instance(service: Service):
+    service.start(2, policy=api.ZoneFirst("z1"))
+    service.faults = {1: "slow", 2: "busy-60"}
+    service.loop.call_later(0.1, service.faults.pop, 1)
+    assert service.ask()
+
+
+def test_a_request_can_wait_long_for_an_instance(service: Service):
+    service.start(0, retry_s=2000)
+    service.loop.call_later(1100, service.view.show, make(1))
+    assert service.ask()
