@@ -328,6 +328,9 @@ BUDGET = "coordinator_common.budget"
 SIZES = "coordinator_common.sizes"
 """Every package of server and client may word its sizes with this module."""
 
+DIALING = {"coordinator_common.dialing", "coordinator_common.names"}
+"""Every package that connects to a host does so with these modules."""
+
 GRPC_CHANNEL = "coordinator_common.grpc_channel"
 """Every package that may import `grpc` opens its channels with this module."""
 
@@ -385,7 +388,7 @@ CLIENT_CORE = {
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
     "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
-    "key_ttl service_reader service_rules sizes statuses tls validation x509",
+    "dialing key_ttl names service_reader service_rules sizes statuses tls validation x509",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",
@@ -458,7 +461,7 @@ def complain_about_import(module: str, imported: str) -> str | None:
         return f"{home}/ may not import {imported}: move it to coordinator_common/"
     if top != "coordinator":
         reads_catalog = includes(rules.own | {home}, "catalog")
-        shared = {BUDGET, SIZES} | (CATALOG_FORMAT if reads_catalog else set())
+        shared = {BUDGET, SIZES, *DIALING} | (CATALOG_FORMAT if reads_catalog else set())
         shared |= {GRPC_CHANNEL} if "grpc" in rules.third_party else set()
         fine = includes(rules.third_party | shared, imported)
         return (
