@@ -45,6 +45,10 @@ class Warned(str):
     __slots__ = ()
 
 
+class BadAnswer(Unreachable):
+    """The target was reached, but its answer is of no use."""
+
+
 def explain(error: aiohttp.ClientError | ValueError) -> str:
     """Returns why a request failed. Re-raises a connection error, so that the caller can try another address."""
     match error:
@@ -103,7 +107,7 @@ def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str)
         ):
             raise ValueError
     except ValueError:
-        raise Unreachable(f"status {status}, but the location is not an HTTP URL") from None
+        raise BadAnswer(f"status {status}, but the location is not an HTTP URL") from None
     dropped = {"host"} if given.scheme else set()
     # Don't pass credentials on to an unrelated host. A loopback address is an exception, because `Dialer` then connects
     # to the machine that sent the redirect, which has already received the credentials.
@@ -214,7 +218,7 @@ class HttpProbe:
         except (aiohttp.ClientError, ValueError) as error:
             if not isinstance(error, aiohttp.ClientConnectorError):
                 dialer.request_was_sent = True
-            raise Unreachable(f"{address}: {explain(error)}") from error
+            raise BadAnswer(f"{address}: {explain(error)}") from error
 
     async def _finish(
         self, target: HttpTarget, response: aiohttp.ClientResponse, ends_at: float

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from coordinator.checks.dialer import Dialer, certified_name
 from coordinator.checks.dialer import NotRun as NotRun
 from coordinator.checks.grpc_probe import probe_grpc
-from coordinator.checks.http_probe import HttpProbe, Warned
-from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
+from coordinator.checks.http_probe import BadAnswer, HttpProbe
+from coordinator.net.outbound.resolver import Address, Outside, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
 from coordinator_common.check_definitions import (
     LOOPBACK_HOSTS,
@@ -31,6 +31,18 @@ LATE_S = 0.5
 """If a timeout fires this late, this node itself has stalled, so the timeout does not count against the target."""
 
 log = structlog.get_logger()
+
+
+class Unreached(str):
+    """The message of a failure in which the target gave no answer, so that the network may be at fault."""
+
+    __slots__ = ()
+
+
+class Forbidden(str):
+    """The message of a failure in which this node's settings did not allow a connection to the target."""
+
+    __slots__ = ()
 
 
 class Prober:
@@ -54,17 +66,19 @@ class Prober:
         except TimeoutError:
             if loop.time() > ends_at + LATE_S:
                 raise NotRun("this node hung") from None
-            failure = f"no answer within {check.timeout_s:g} s"
-        except Unreachable as error:
+            failure = Unreached(f"no answer within {check.timeout_s:g} s")
+        except BadAnswer as error:
             failure = str(error)
+        except Outside as error:
+            failure = Forbidden(error)
+        except Unreachable as error:
+            failure = Unreached(error)
         except NotRun:
             raise
         except Exception as error:
             log.exception("a check could not be run", check=check)
             failure = f"the check could not be run: {error!r}"
-        if isinstance(failure, Warned):
-            return Warned(one_line(failure))
-        return failure and one_line(failure)
+        return failure and type(failure)(one_line(failure))
 
     async def _probe(self, check: Check, ends_at: float) -> str | None:
         if (target := check.target) is None:
@@ -120,7 +134,7 @@ async def probe_tls(target: TcpTarget, address: Address) -> None:
             )
         except OSError as error:
             reason = error.strerror or "the connection was closed"
-            raise Unreachable(f"{address}: TLS failed: {reason}") from error
+            raise BadAnswer(f"{address}: TLS failed: {reason}") from error
         transport.abort()
 
 
