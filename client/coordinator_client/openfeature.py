@@ -25,7 +25,6 @@ from openfeature.provider import AbstractProvider, Metadata
 from coordinator_client import errors
 from coordinator_client._sync.client import Client, connect
 from coordinator_client._sync.flags import Flags
-from coordinator_client._sync.live_view import KEEP_WAIT_S
 
 __all__ = ["FlagProvider"]
 
@@ -49,7 +48,7 @@ class FlagProvider(AbstractProvider):
         cluster: str | Sequence[str] | Client,
         *,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
     ) -> None:
         """`cluster` is either the cluster's endpoints or a client. If you pass a client, you have to close it yourself.
 

@@ -22,7 +22,7 @@ from coordinator_client._async.configuration import Configuration
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.coordination import Coordination
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
+from coordinator_client._async.live_view import saver_for
 from coordinator_client._async.numbered_writes import WINDOW_MAX, NumberedWrites
 from coordinator_client._async.quotas import Quotas
 from coordinator_client._async.session import Session, open_request
@@ -318,7 +318,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         proxies: bool = True,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         allow_stale: bool = False,
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
@@ -332,11 +332,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         kept up to date; see the view's `error`.
 
         `keep_in` is a file in which the view stores the instances. When a program later opens a view with this file and
-        reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
+        reaches no node, the view opens with the instances in the file, and is `stale`. By default, the view first tries
+        every endpoint, for at least a second in all. With `keep_wait_s`, it waits that many seconds instead.
 
         A node that is cut off from the majority may have outdated instances. `allow_stale` lets the view open with that
-        node's data, once the view has waited `keep_wait_s` seconds without finding an up-to-date node. The view is then
-        `stale` until it finds an up-to-date node.
+        node's data, after the same wait for an up-to-date node. The view is then `stale` until it finds one.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -347,7 +347,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             validation.flag(healthy, "healthy"),
         )
         saver = saver_for(keep_in, table.service)
-        wait_s = validation.wait(keep_wait_s, "keep_wait_s")
+        wait_s = None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s")
         view = api.ServiceView(watch, table, saver, wait_s, on_error)
         return self._connection.reminders.add(view, f"discover({service!r})", "it has no instances")
 
@@ -467,7 +467,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_stale: Callable[[bool], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
     ) -> api.Flags:
         """Returns a `Flags` object, which evaluates feature flags.
 
@@ -488,7 +488,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         callbacks.check(on_change=on_change, on_stale=on_stale, on_error=on_error)
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
-        wait_s = validation.wait(keep_wait_s, "keep_wait_s")
+        wait_s = None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s")
         # The client records in the cluster when each flag was last evaluated. Those writes get no sequence numbers for
         # deduplication, because numbering them would make every program open a session.
         keys = KeySpace(self._connection, Writes(self._connection))

@@ -11,7 +11,7 @@ import coordinator_client.aio as api
 from coordinator_client import errors
 from coordinator_client._async import callbacks
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
+from coordinator_client._async.live_view import saver_for
 from coordinator_client._async.session import Session, open_request
 from coordinator_common import lazy, validation
 
@@ -42,7 +42,7 @@ class Configuration(KeySpace):
         on_change: Callable[[dict[str, Any]], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
@@ -60,7 +60,7 @@ class Configuration(KeySpace):
         on_change: Callable[[SettingsT], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
@@ -77,7 +77,7 @@ class Configuration(KeySpace):
         on_change: Callable[[Any], object] | None = None,
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         keep_in: str | os.PathLike[str] | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         instance: str | None = None,
         instance_labels: Mapping[str, str] | None = None,
         strict: bool = False,
@@ -92,8 +92,8 @@ class Configuration(KeySpace):
         because they do not fit the type `into`. It is called with another error if the client can't watch for changes,
         for example after the user has lost a permission. In both cases the program keeps its settings.
 
-        `keep_in` is a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds
-        at the next start, the program starts with the stored settings.
+        `keep_in` is a file that stores the last valid settings. If no node can be reached at the next start, the
+        program starts with the stored settings. `keep_wait_s` works as for `discover`.
 
         `label` selects a separate set of configuration documents, like a Git branch; the default is `main`.
 
@@ -137,7 +137,7 @@ class Configuration(KeySpace):
             on_change,
             on_error,
             saver,
-            validation.wait(keep_wait_s, "keep_wait_s"),
+            None if keep_wait_s is None else validation.wait(keep_wait_s, "keep_wait_s"),
             self._reporter(keys.faults_of(application)),
             strict,
             self._reporter(keys.programs_of(application), routine=True) if report_version else None,

@@ -132,6 +132,8 @@ class Connection:
         self._links: dict[str, io.Link] = {}
         self._watch_streams: dict[str, WatchStream] = {}
         """The newest stream for watches to each endpoint."""
+        self.outage_until_s = 0.0
+        """Until when no node is expected to start a watch, because a watch has just tried them all in vain."""
         self._leader_search = SingleFlight()
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Self, TypeVar, cast
@@ -11,12 +12,18 @@ from coordinator_client import errors
 from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.flag_use import UseReporter
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
+from coordinator_client._async.live_view import LiveView, OnError, Reader
 from coordinator_client._async.progress import Progress
 from coordinator_client._async.view_saver import ViewSaver
-from coordinator_client._async.watch import Watch, report_sparse_progress
+from coordinator_client._async.watch import (
+    Watch,
+    fallback_deadline,
+    next_batch,
+    report_sparse_progress,
+)
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
+from coordinator_common.flags.definitions import key_fault
 from coordinator_common.flags.evaluation import SCALARS, Evaluation, fit, for_invalid_user
 from coordinator_common.flags.table import PREFIX, FlagTable, encode_name, name_of
 from coordinator_common.flags.values import is_user_id, text
@@ -71,7 +78,7 @@ class Flags(LiveView[str]):
         on_change: Callable[[Sequence[str]], object] | None = None,
         on_stale: Callable[[bool], object] | None = None,
         saver: ViewSaver | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         on_error: OnError | None = None,
     ) -> None:
         super().__init__(watch, "the view of the feature flags", "coordinator-flags", on_error)
@@ -205,7 +212,7 @@ class Flags(LiveView[str]):
             if stored is None:
                 await self._watch.open()
                 self._apply(await self._watch.next(FILL_TIMEOUT_S))
-                await self._restore_lost()
+                await self._restore_valid()
             else:
                 await self._fill_in_time(stored)
             if self._saver is not None:
@@ -226,23 +233,31 @@ class Flags(LiveView[str]):
     async def _fill_in_time(self, stored: StoredView) -> None:
         # Apply the file first, so that its definitions stay in use for flags whose current definition is invalid.
         self._update(stored.batch())
+        deadline = fallback_deadline(self._watch, self._keep_wait_s)
         try:
-            self._apply(await self._watch.next(self._keep_wait_s))
+            self._apply(await next_batch(self._watch, deadline))
         except errors.DeadlineExceeded:
             _log.warning(
-                "no node returned the feature flags within %s s: using those that were stored at revision %d",
-                self._keep_wait_s, stored.revision,
-            )  # fmt: skip
+                "no node returned the feature flags: using those that were stored at revision %d",
+                stored.revision,
+            )
+        else:
+            # The history may have a newer valid definition than the file. If it can't be read, the file's has to do.
+            with contextlib.suppress(errors.CoordinatorError):
+                await self._restore_valid()
 
-    async def _restore_lost(self) -> None:
+    async def _restore_valid(self) -> None:
         """Restores the last valid definition from history for each flag whose current definition is invalid."""
-        for name in self._table.lost():
+        for name in [each for each in self._table.faults if not key_fault(each)]:
             versions = await self._keys.history(PREFIX + encode_name(name))
             self._table.restore(name, [each.kv for each in versions if not each.deleted])
+            self._save()
 
     def _apply(self, batch: EventBatch) -> list[str]:
         changed = [] if batch.progress else self._update(batch)
         self._from_node = True
+        if not batch.progress:
+            self._save()
         self._progress.note(batch.revision, self._watch.cluster_id if batch.snapshot else None)
         return changed
 
@@ -268,10 +283,12 @@ class Flags(LiveView[str]):
             else [name_of(each.key) for each in batch.events]
         )
         self._note_faults(touched)
-        if self._saver is not None:
-            kvs = tuple(table.records.values())
-            self._saver.note(EventBatch(batch.revision, snapshot=True, kvs=kvs))
         return changed
+
+    def _save(self) -> None:
+        if self._saver is not None:
+            kvs = tuple(self._table.records.values())
+            self._saver.note(EventBatch(self._revision, snapshot=True, kvs=kvs))
 
     def _note_faults(self, names: Iterable[str]) -> None:
         for name in names:

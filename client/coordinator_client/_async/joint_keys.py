@@ -19,7 +19,7 @@ from coordinator_client._async.cache import Cache
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.live_view import OnError
 from coordinator_client._async.progress import Progress
-from coordinator_client._async.watch import Watch
+from coordinator_client._async.watch import Watch, next_batch, updated_at_s
 from coordinator_client._model.cached_keys import CacheChange
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._transport import io_async as io
@@ -43,9 +43,9 @@ class _Part(Cache):
         """The recent states, oldest first. Each entry has the revision at which the state began, and its keys."""
 
     @property
-    def lost_at_s(self) -> float | None:
-        """The time (by `io.now_s`) at which the watch last lost its node; None if the watch never had a node."""
-        return self._watch.lost_at_s
+    def updated_at_s(self) -> float | None:
+        """The time (by `io.now_s`) at which a node last confirmed the keys; None if no node has."""
+        return updated_at_s(self._watch)
 
     @property
     def refills(self) -> int:
@@ -63,13 +63,14 @@ class _Part(Cache):
         with self._mutex:
             return self._states[-1][0] if self._states else 0
 
-    async def start(self, wait_s: float | None) -> None:
-        """Opens the cache. With `wait_s`, the cache opens empty if no node sends the keys within that time."""
-        if wait_s is None:
+    async def start(self, deadline: Deadline | None) -> None:
+        """Opens the cache. With a deadline, the cache opens empty if no node sends the keys in time."""
+        if deadline is None:
             await self.open()
             return
         with contextlib.suppress(errors.DeadlineExceeded):
-            self._apply(await self._watch.next(wait_s))
+            if not deadline.passed:
+                self._apply(await next_batch(self._watch, deadline))
         self._start()
 
     def state_at(self, revision: int) -> Keys | None:
@@ -134,14 +135,10 @@ class JointKeys:
         return self._refills != sum(part.refills for part in self._parts)
 
     @property
-    def lost_at_s(self) -> list[float | None]:
-        """For each prefix that gets no updates now, the time (by `io.now_s`) at which its watch lost its node.
-
-        An entry is None if no node has sent the keys yet.
-        """
-        if not self._returned:
-            return [None]
-        return [part.lost_at_s for part in self._parts if part.stale]
+    def updated_at_s(self) -> float | None:
+        """The oldest `updated_at_s` of the prefixes that get no updates now; None if there is none."""
+        times = (part.updated_at_s for part in self._parts if part.stale)
+        return min(filter(None, times), default=None)
 
     @property
     def error(self) -> errors.CoordinatorError | None:
@@ -156,11 +153,10 @@ class JointKeys:
             self._reported = error
         self._on_error(error)
 
-    async def open(self, wait_s: float | None) -> None:
-        """Starts the watches. Raises an error if the cluster refuses, or if no node answers and `wait_s` is None."""
-        deadline = Deadline(wait_s)
+    async def open(self, deadline: Deadline | None) -> None:
+        """Starts the watches. Raises an error if the cluster refuses, or if no node answers and `deadline` is None."""
         for part in self._parts:
-            await part.start(deadline.left_s())
+            await part.start(deadline)
 
     async def close(self) -> None:
         """Ends the updates: `next` raises Closed."""

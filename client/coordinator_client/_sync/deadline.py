@@ -18,6 +18,7 @@ class Deadline:
     def __init__(self, timeout_s: float | None) -> None:
         """Raises InvalidArgument if `timeout_s` is negative or not a number."""
         self._at_s = None if timeout_s is None else io.now_s() + validation.wait(timeout_s)
+        self.timeout_s = timeout_s
         self._final = not timeout_s
         """Whether the deadline can't be extended any more."""
 

@@ -22,8 +22,8 @@ from coordinator_client._services.service_table import (
 )
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
-from coordinator_client._sync.watch import Watch
+from coordinator_client._sync.live_view import LiveView, OnError, Reader
+from coordinator_client._sync.watch import Watch, fallback_deadline, next_batch
 from coordinator_common import service_rules, validation
 from coordinator_common.logs import log as _log
 
@@ -43,29 +43,29 @@ class Changes(Reader[Change]):
 
 
 def _first_snapshot(
-    watch: Watch, title: str, wait_s: float, stored: StoredView | None = None
+    watch: Watch, title: str, wait_s: float | None = None, stored: StoredView | None = None
 ) -> EventBatch:
     """Returns the snapshot with which a view opens.
 
-    That is an up-to-date snapshot if one arrives within `wait_s` seconds. Otherwise it is the newest stale snapshot,
-    which comes from the file (`stored`) or from a node that is cut off from the majority.
+    That is an up-to-date snapshot if one arrives before the `fallback_deadline`. Otherwise it is the newest stale
+    snapshot, which comes from the file (`stored`) or from a node that is cut off from the majority.
     """
     if stored is None:
         watch.open()
         best = watch.next(FILL_TIMEOUT_S)
     else:
         best = StaleSnapshot(stored.revision, snapshot=True, kvs=stored.kvs)
-    deadline = Deadline(wait_s)
+    deadline = fallback_deadline(watch, wait_s)
     try:
         while isinstance(best, StaleSnapshot):
-            found = watch.next(deadline.left_s())
+            found = next_batch(watch, deadline)
             if _replaces(found, best.revision):
                 best = found
     except errors.DeadlineExceeded:
         signals.pass_on()
         _log.warning(
-            "no node returned the current instances of %s within %s s: using those that were stored at revision %d",
-            title, wait_s, best.revision,
+            "no node returned the current instances of %s: using those that were stored at revision %d",
+            title, best.revision,
         )  # fmt: skip
     return best
 
@@ -91,7 +91,7 @@ class ServiceView(LiveView[Change]):
         watch: Watch,
         table: ServiceTable,
         keeper: ViewSaver | None = None,
-        keep_wait_s: float = KEEP_WAIT_S,
+        keep_wait_s: float | None = None,
         on_error: OnError | None = None,
     ) -> None:
         service = table.service
@@ -269,7 +269,7 @@ class ServicesView(LiveView[Change]):
     def open(self) -> Self:
         """Waits until the view contains all instances, and returns the view; raises Unavailable, DeadlineExceeded, …"""
         with OnFailure(self.close):
-            self._apply(_first_snapshot(self._watch, f"{self._prefix}*", KEEP_WAIT_S))
+            self._apply(_first_snapshot(self._watch, f"{self._prefix}*"))
             self._start()
         return self
 

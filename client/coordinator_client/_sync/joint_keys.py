@@ -22,7 +22,7 @@ from coordinator_client._sync.cache import Cache
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import OnError
 from coordinator_client._sync.progress import Progress
-from coordinator_client._sync.watch import Watch
+from coordinator_client._sync.watch import Watch, next_batch, updated_at_s
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 
@@ -44,9 +44,9 @@ class _Part(Cache):
         """The recent states, oldest first. Each entry has the revision at which the state began, and its keys."""
 
     @property
-    def lost_at_s(self) -> float | None:
-        """The time (by `io.now_s`) at which the watch last lost its node; None if the watch never had a node."""
-        return self._watch.lost_at_s
+    def updated_at_s(self) -> float | None:
+        """The time (by `io.now_s`) at which a node last confirmed the keys; None if no node has."""
+        return updated_at_s(self._watch)
 
     @property
     def refills(self) -> int:
@@ -64,13 +64,14 @@ class _Part(Cache):
         with self._mutex:
             return self._states[-1][0] if self._states else 0
 
-    def start(self, wait_s: float | None) -> None:
-        """Opens the cache. With `wait_s`, the cache opens empty if no node sends the keys within that time."""
-        if wait_s is None:
+    def start(self, deadline: Deadline | None) -> None:
+        """Opens the cache. With a deadline, the cache opens empty if no node sends the keys in time."""
+        if deadline is None:
             self.open()
             return
         with signals.suppress(errors.DeadlineExceeded):
-            self._apply(self._watch.next(wait_s))
+            if not deadline.passed:
+                self._apply(next_batch(self._watch, deadline))
         self._start()
 
     def state_at(self, revision: int) -> Keys | None:
@@ -135,14 +136,10 @@ class JointKeys:
         return self._refills != sum(part.refills for part in self._parts)
 
     @property
-    def lost_at_s(self) -> list[float | None]:
-        """For each prefix that gets no updates now, the time (by `io.now_s`) at which its watch lost its node.
-
-        An entry is None if no node has sent the keys yet.
-        """
-        if not self._returned:
-            return [None]
-        return [part.lost_at_s for part in self._parts if part.stale]
+    def updated_at_s(self) -> float | None:
+        """The oldest `updated_at_s` of the prefixes that get no updates now; None if there is none."""
+        times = (part.updated_at_s for part in self._parts if part.stale)
+        return min(filter(None, times), default=None)
 
     @property
     def error(self) -> errors.CoordinatorError | None:
@@ -157,11 +154,10 @@ class JointKeys:
             self._reported = error
         self._on_error(error)
 
-    def open(self, wait_s: float | None) -> None:
-        """Starts the watches. Raises an error if the cluster refuses, or if no node answers and `wait_s` is None."""
-        deadline = Deadline(wait_s)
+    def open(self, deadline: Deadline | None) -> None:
+        """Starts the watches. Raises an error if the cluster refuses, or if no node answers and `deadline` is None."""
         for part in self._parts:
-            part.start(deadline.left_s())
+            part.start(deadline)
 
     def close(self) -> None:
         """Ends the updates: `next` raises Closed."""

@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 
 JOIN_TIMEOUT_S = 10.0
-KEEP_WAIT_S = 1.0
-"""How long a view with a file (`keep_in`) waits for a node before it opens with the contents of the file."""
 
 Item = TypeVar("Item")
 OnError = Callable[[errors.CoordinatorError], object]
@@ -231,7 +229,7 @@ class LiveView(Opening, Generic[Item]):
     def _follow(self) -> None:
         try:
             while True:
-                batch = next_batch(self._watch, None)
+                batch = next_batch(self._watch, NEVER)
                 with self._mutex:
                     changes = self._apply(batch)
                     if self._outdated and batch.snapshot:

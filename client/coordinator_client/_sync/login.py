@@ -48,6 +48,8 @@ class Login:
         self._flight = SingleFlight()
         self._failure: Failure | None = None
         """Why the last login failed; None if it did not fail."""
+        self._endpoint = ""
+        """Where the last login was tried. Its failure says nothing about other nodes."""
         self._refused_until_s = 0.0
         self._refused_token = ""
         """The stored token that the cluster refused last.
@@ -156,7 +158,7 @@ class Login:
                     self._flight.finish()
             else:
                 self._flight.wait(left_s)
-                if not self.ready and self._failure is not None:
+                if not self.ready and self._endpoint == link.endpoint and self._failure is not None:
                     raise CallFailed(self._failure)
 
     def renew(self, link: io.Link, timeout_s: float) -> None:
@@ -178,7 +180,7 @@ class Login:
     def _log_in(self, link: io.Link, timeout_s: float) -> None:
         if self._failure is not None and io.now_s() < self._refused_until_s:
             raise CallFailed(self._failure)
-        self._failure = None
+        self._failure, self._endpoint = None, link.endpoint
         began_s = io.now_s()
         try:
             reply = self._request_token(link, timeout_s)

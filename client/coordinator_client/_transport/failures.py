@@ -73,6 +73,7 @@ _TROUBLES = frozenset(
 # Status codes of a server with a defect, which another server may not have.
 _DEFECTS = frozenset({Code.UNKNOWN, Code.INTERNAL, Code.DATA_LOSS})
 DEFECT_ATTEMPTS_MAX = 3
+NODE_TIMEOUT_S_MIN = 1.0
 RETRY_TIME_S_MIN = 0.05
 """The least time that must be left for a call to be sent again.
 
@@ -381,6 +382,11 @@ class Backoff:
         return pause * random.uniform(0.5, 1.0)
 
 
+def node_timeout_s(timeout_s: float) -> float:
+    """Returns how much of a timeout one node gets to answer a call or start a stream, before another one is tried."""
+    return max(NODE_TIMEOUT_S_MIN, timeout_s * 0.4)
+
+
 def attempt_timeout_s(remaining_s: float, timeout_s: float, *, safe: bool) -> float:
     """Returns how long one attempt may take.
 
@@ -388,7 +394,7 @@ def attempt_timeout_s(remaining_s: float, timeout_s: float, *, safe: bool) -> fl
     endpoint. Any other call waits for all the remaining time: giving up early would only turn a slow success into an
     unknown outcome.
     """
-    share = max(1.0, timeout_s * 0.4)
+    share = node_timeout_s(timeout_s)
     if not safe or remaining_s < 2 * share:
         return remaining_s
     return share

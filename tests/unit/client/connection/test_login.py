@@ -450,3 +450,27 @@ async def test_revoking_a_secret_instead_of_an_id_says_that_nothing_changed(guar
             await root.revoke_api_token(token.secret)
         assert token.secret not in str(raised.value)
         assert [each.id for each in await root.api_tokens()] == [token.id]
+
+
+async def test_a_login_that_fails_at_one_node_fails_no_call_to_another(
+    guarded: Stage, ann: aio.Client
+) -> None:
+    await guarded.stop_front(0)
+    logins = [ann._connection.log_in(each, WAIT_S) for each in guarded.endpoints[:2]]
+    failed, passed = await asyncio.gather(*logins, return_exceptions=True)
+    assert failed is not None and passed is None
+
+
+async def test_a_refused_password_is_tried_again_after_a_pause(
+    guarded: Stage, root: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coordinator_client._async.login.REFUSED_S", 3600)
+    async with aio.connect(guarded.addresses, user="bob", password="early") as bob:
+        with pytest.raises(LoginFailed):
+            await bob.get("/a/1")
+        await root.add_user("bob", "early")
+        await root.grant_role("bob", "shop")
+        with pytest.raises(LoginFailed):
+            await bob.get("/a/1")
+        bob._connection.login._refused_until_s -= 3600
+        assert await bob.get("/a/1") is None

@@ -9,7 +9,6 @@ import pytest
 
 from coordinator.settings.core import Limits
 from coordinator_client import Closed, ClusterMismatch, DeadlineExceeded, aio, connect
-from coordinator_client._async import watch as watch_module
 from coordinator_client._async import watch_stream
 from coordinator_client._model import calls
 from coordinator_client._model.watch_cursor import Update
@@ -207,7 +206,7 @@ def test_each_thread_can_have_a_watch(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_watches_leave_a_silent_stream(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(watch_module, "CREATE_TIMEOUT_S_MIN", 0.1)
+    monkeypatch.setattr("coordinator_client._transport.failures.NODE_TIMEOUT_S_MIN", 0.1)
     streams = 0
 
     async def serve(context: Context) -> None:

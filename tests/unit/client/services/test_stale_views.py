@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import Unavailable, aio
-from coordinator_client._async import discovery
+from coordinator_client._async import watch
 from coordinator_client._services.stored_views import StoredView, load, save
 from tests.support.waiting import until
 from tests.unit.client.connection.test_login import prepare
@@ -22,7 +22,7 @@ async def define(client: aio.Client, id: str) -> None:
 async def test_views_open_stale_and_become_current(
     stage: Stage, client: aio.Client, monkeypatch
 ) -> None:
-    monkeypatch.setattr(discovery, "KEEP_WAIT_S", 0)
+    monkeypatch.setattr(watch, "FALLBACK_WAIT_S_MIN", 0)
     await define(client, "a")
     stage.bus.make_stale(2)
     async with (
