@@ -33,6 +33,11 @@ ZONES_MAX = 64
 There is a limit because each zone needs a separately encoded assignment. If a service has more zones, all its callers
 get the same assignment.
 """
+RENAMED_MAX = 4
+"""The most localities that a priority level may have for them to be renamed together; see `assignment_of`.
+
+There is a limit because a client keeps each former locality in memory for 15 minutes.
+"""
 EJECTION_KEY = "xds-ejection"
 """The metadata key that enables outlier detection, if all endpoints set it to `on`.
 
@@ -51,8 +56,8 @@ class Assignment:
 
     content: bytes
     """The encoded fields of the resource, except for its name."""
-    priorities: dict[tuple[str, int], int] = field(default_factory=dict)
-    """The priority of each locality, by its zone and the weight of its endpoints."""
+    priorities: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The priority of each locality, by its zone and name."""
     ejects: bool = False
     """Whether clients stop calling endpoints whose calls fail (outlier detection)."""
     _last: tuple[str, EncodedMessage] | None = field(default=None, compare=False)
@@ -76,11 +81,11 @@ class Assignment:
         # too, add a level with the lowest priority, so that clients try all real endpoints first.
         moved = {old.priorities[k]: self.priorities[k] for k in old.priorities.keys() - gone}
         used, parts = set(self.priorities.values()), [self.content]
-        for number, (zone, weight) in enumerate(gone):
-            priority = moved.setdefault(old.priorities[zone, weight], len(used))
+        for number, (zone, name) in enumerate(gone):
+            priority = moved.setdefault(old.priorities[zone, name], len(used))
             used.add(priority)
             nobody = resources.endpoint((_LOOPBACK + number).to_bytes(4), 0)
-            parts.append(resources.locality(zone, f"weight {weight}", priority, 1, [nobody]))
+            parts.append(resources.locality(zone, name, priority, 1, [nobody]))
             await slicer.step()
         return Assignment(b"".join(parts), self.priorities, self.ejects)
 
@@ -102,15 +107,20 @@ class _Endpoint(NamedTuple):
     ejectable: bool
 
 
-async def assignment_of(found: EndpointList, zone: str, user: str, reports: Reports) -> Assignment:
+async def assignment_of(
+    found: EndpointList, zone: str, renames: bool, user: str, reports: Reports
+) -> Assignment:
     """Returns the assignment for clients in `zone`.
+
+    With `renames`, all localities of a priority level get other names when one is added or dropped (DESIGN.md,
+    "Instances that return").
 
     The first call builds and caches the assignment, and yields to other tasks while it does so.
     """
     shared = found.rendered.get(_Assignments)
     if not isinstance(shared, _Assignments):
         shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
-    return shared.known(zone) or await shared.make(zone, user, reports)
+    return shared.known(zone, renames) or await shared.make(zone, renames, user, reports)
 
 
 class _Assignments:
@@ -122,20 +132,20 @@ class _Assignments:
         self._endpoints: list[_Endpoint] | None = None
         self._preferred: set[str] = set()
         """The zones whose callers prefer endpoints in their own zone; see the function `_preferred`."""
-        self._made: dict[str, Assignment] = {}
+        self._made: dict[tuple[str, bool], Assignment] = {}
 
-    def known(self, zone: str) -> Assignment | None:
-        return self._made.get(zone if zone in self._preferred else "")
+    def known(self, zone: str, renames: bool) -> Assignment | None:
+        return self._made.get((zone if zone in self._preferred else "", renames))
 
-    async def make(self, zone: str, user: str, reports: Reports) -> Assignment:
+    async def make(self, zone: str, renames: bool, user: str, reports: Reports) -> Assignment:
         async with self._lock.held(user):
             if self._endpoints is None:
                 self._endpoints = await _endpoints_of(self._instances, TimeSlicer(user), reports)
                 self._preferred = _preferred(self._endpoints)
-            zone = zone if zone in self._preferred else ""
-            if zone not in self._made:
-                self._made[zone] = await _arrange(self._endpoints, zone, TimeSlicer(user))
-            return self._made[zone]
+            key = zone if zone in self._preferred else "", renames
+            if key not in self._made:
+                self._made[key] = await _arrange(self._endpoints, *key, TimeSlicer(user))
+            return self._made[key]
 
 
 async def _endpoints_of(
@@ -171,22 +181,29 @@ def _preferred(endpoints: list[_Endpoint]) -> set[str]:
     return {zone for zone, size in sizes.items() if 2 * size * len(sizes) >= sizes.total()}
 
 
-async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) -> Assignment:
+async def _arrange(
+    endpoints: list[_Endpoint], zone: str, renames: bool, slicer: TimeSlicer
+) -> Assignment:
     tiers = defaultdict[int, defaultdict[int, list[bytes]]](lambda: defaultdict(list))
     for each in endpoints:
         tier = _WEIGHTLESS if not each.weight else _NEAR if zone and each.zone == zone else _FAR
         tiers[tier][each.weight].append(each.encoded)
         if slicer.due:
             await slicer.pause()
-    localities, priorities = list[bytes](), dict[tuple[str, int], int]()
+    localities, priorities = list[bytes](), dict[tuple[str, str], int]()
     # The tiers are, in order: the caller's zone, other zones, and endpoints of weight 0. Give priority numbers only to
     # the tiers that have endpoints, because xDS allows no gaps between priorities.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
-        for weight, group in sorted(tiers[tier].items()):
+        weights = sorted(tiers[tier])
+        among = ""
+        if renames and len(weights) > 1:
+            among = f" of {weights}" if len(weights) <= RENAMED_MAX else " of many"
+        for weight in weights:
+            name, group = f"weight {weight}{among}", tiers[tier][weight]
             total = max(weight, 1) * len(group)
-            localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
-            priorities[place, weight] = priority
+            localities.append(resources.locality(place, name, priority, total, group))
+            priorities[place, name] = priority
             await slicer.step()
     # Clients would eject a failing endpoint even if it is the only one on its priority level. So enable ejection only
     # if at least one level has several endpoints.

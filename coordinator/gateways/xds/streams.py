@@ -339,8 +339,9 @@ class DiscoveryStream:
             while True:
                 found = await follower.next(user, heartbeats=False)
                 assert isinstance(found, EndpointList)
+                zone, renames = self._client.zone, self._client.is_a(C_CORE)
                 await self._update(
-                    name, await assignment_of(found, self._client.zone, user, self._reports)
+                    name, await assignment_of(found, zone, renames, user, self._reports)
                 )
 
     async def _update(self, name: str, new: Assignment) -> None:

@@ -10,18 +10,22 @@ import socketserver
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import dns.message
 import dns.rdatatype
 import dns.rrset
+import grpc
 from click.testing import CliRunner
 
 from coordctl.commands import root
 from coordinator_client import Client
+from coordinator_common.grpc_channel import open_channel
 from tests.clients import packages
 from tests.clients.xds import instance
 from tests.support.waiting import wait_until
@@ -142,6 +146,26 @@ class Programs(ExitStack):
         process = self.start(sys.executable, instance.__file__, name)
         self.list(name, int(process.stdout.readline()), **details)
         return process
+
+    def slow_relay(self, node: str, pause_s: float) -> str:
+        """Returns the address of a relay to the node's xDS, which pauses after each response as a busy node may."""
+        service = "envoy.service.discovery.v3.AggregatedDiscoveryService"
+        method = "StreamAggregatedResources"
+        channel = self.enter_context(open_channel(node, None))
+
+        def relay(requests: Iterator[bytes], context: object) -> Iterator[bytes]:
+            with suppress(grpc.RpcError):
+                for response in channel.stream_stream(f"/{service}/{method}")(requests):
+                    yield response
+                    time.sleep(pause_s)
+
+        methods = {method: grpc.stream_stream_rpc_method_handler(relay)}
+        handler = grpc.method_handlers_generic_handler(service, methods)
+        server = grpc.server(ThreadPoolExecutor(2), [handler])
+        port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        self.callback(server.stop, 0)
+        return f"127.0.0.1:{port}"
 
     def name_server(self, *addresses: str) -> str:
         """Starts a DNS server that resolves every name to `addresses`, and returns the server's address."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import sys
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from click.testing import CliRunner
 
 from coordctl.commands import root
 from coordinator_client import Tls, connect
+from tests.clients.xds import instance
 from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority
@@ -178,6 +180,26 @@ def test_instances_that_restart_in_turn_fail_no_call(programs, node, places, lea
             count = len(outcomes) + 50
             wait_until(lambda count=count: len(outcomes) > count, WAIT_S)
     assert {*outcomes} == places.keys()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("language", ["python"])
+def test_calls_wait_for_a_returning_instance_that_is_slow_to_connect(programs, node):
+    pause_s, weights = 0.05, {"a": 1, "b": 2}
+    servers = {name: programs.start(sys.executable, instance.__file__, name) for name in weights}
+    ports = {name: int(server.stdout.readline()) for name, server in servers.items()}
+    programs.list("a", ports["a"])
+    caller = programs.caller(bootstrap("--endpoints", programs.slow_relay(node.client, pause_s)))
+    caller.reaches("a")
+    with caller.busy() as outcomes:
+        for new, old in ["ba", "ab"] * 10:
+            servers[new].send_signal(signal.SIGSTOP)
+            programs.list(new, ports[new], weight=weights[new])
+            programs.unlist(old)
+            time.sleep(5 * pause_s)
+            servers[new].send_signal(signal.SIGCONT)
+            wait_until(lambda new=new: outcomes[-50:] == [new] * 50, WAIT_S)
+    assert {*outcomes} == weights.keys()
 
 
 @pytest.mark.parametrize("language", LANGUAGES[:1])
