@@ -26,7 +26,12 @@ from coordinator_client._services.balancing import Ejection, Policy
 from coordinator_client._services.grpc_channels.call_options import CallOptions
 from coordinator_client._services.grpc_channels.method_calls import MethodCalls
 from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
-from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
+from coordinator_client._services.grpc_channels.subchannels import (
+    OPTIONS,
+    Pick,
+    Subchannel,
+    SubchannelTable,
+)
 from coordinator_client._services.grpc_channels.view import View
 from coordinator_common import validation
 from coordinator_common.grpc_channel import open_channel
@@ -73,7 +78,9 @@ def grpc_channel(
     )
 
     def connect(target: str) -> Channel:
-        return open_channel(target, credentials, options, aio=True, compression=compression)
+        return open_channel(
+            target, credentials, (*options, *OPTIONS), aio=True, compression=compression
+        )
 
     if drain_s is not None:
         validation.wait(drain_s, "drain_s")
@@ -131,12 +138,15 @@ class BalancedChannel(Channel):
         Raises AioRpcError with UNAVAILABLE or DEADLINE_EXCEEDED if no instance connects, and with CANCELLED if the
         channel is closed during the wait.
         """
+        retried = False
         while not self._closed:
             pick = self.obtain_now(key)
             if pick is not None:
                 return pick
             reason = self._table.unavailable_reason
             if not (wait_for_ready or self._table.pending):
+                if not retried and (retried := self._table.retry()):
+                    continue
                 raise _failed(grpc.StatusCode.UNAVAILABLE, reason)
             remaining_s = None if deadline_s is None else deadline_s - time.monotonic()
             if not await self._wait_for_change(remaining_s):

@@ -26,7 +26,12 @@ from coordinator_client._services.grpc_channels.failed_call import FailedCall
 from coordinator_client._services.grpc_channels.late_future import LateFuture
 from coordinator_client._services.grpc_channels.method_calls import MethodCalls
 from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
-from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
+from coordinator_client._services.grpc_channels.subchannels import (
+    OPTIONS,
+    Pick,
+    Subchannel,
+    SubchannelTable,
+)
 from coordinator_client._services.grpc_channels.view import View
 from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
@@ -80,7 +85,7 @@ def grpc_channel(
 
     def connect(target: str) -> Channel:
         grpc_start.prepare()
-        return open_channel(target, credentials, options, compression=compression)
+        return open_channel(target, credentials, (*options, *OPTIONS), compression=compression)
 
     if drain_s is not None:
         validation.wait(drain_s, "drain_s")
@@ -158,10 +163,13 @@ class BalancedChannel(Channel, forks.Checked):
         with UNAVAILABLE, DEADLINE_EXCEEDED or CANCELLED. CANCELLED is also the result if the channel is closed during
         the wait. Raises ValueError if the channel was closed before.
         """
+        retried = False
         with self._changed:
             while (pick := self.obtain_now(key)) is None:
                 reason = self._table.unavailable_reason
                 if not (wait_for_ready or self._table.pending):
+                    if not retried and (retried := self._table.retry()):
+                        continue
                     raise FailedCall(grpc.StatusCode.UNAVAILABLE, reason)
                 remaining_s = WAIT_S_MAX if deadline_s is None else deadline_s - time.monotonic()
                 if remaining_s <= 0:

@@ -23,28 +23,43 @@ from coordinator_client._services.service_table import accepting, usable
 from coordinator_client.errors import NoInstance
 from coordinator_common.service_rules import PROTOCOL
 
-__all__ = ["Pick", "Subchannel", "SubchannelTable", "target_of"]
+__all__ = ["OPTIONS", "Pick", "Subchannel", "SubchannelTable", "target_of"]
 
 READY = grpc.ChannelConnectivity.READY
 TRANSIENT_FAILURE = grpc.ChannelConnectivity.TRANSIENT_FAILURE
+BACK_OFF_S = 1.0
+"""The pause between gRPC's attempts to connect. It need not grow, as the registry delists instances that stay down."""
+RETRY_S = BACK_OFF_S / 4
+"""How often, on average, calls may have a sub-channel replaced; see `SubchannelTable.retry`."""
+OPTIONS = (
+    ("grpc.max_reconnect_backoff_ms", round(1000 * BACK_OFF_S)),
+    # Otherwise, a new sub-channel would share the connection, and so the back-off, of the one that it replaces.
+    ("grpc.use_local_subchannel_pool", 1),
+)
+"""The default options of a sub-channel. They follow the program's options, as gRPC uses the first of the same name."""
 
 
 class Subchannel:
     """The connection to one instance."""
 
-    def __init__(self, instance: Instance, target: str) -> None:
+    def __init__(self, instance: Instance, target: str, now: float) -> None:
         self.instance = instance
         """The instance, as it was last passed to `SubchannelTable.update`."""
         self.target = target
         self.state = grpc.ChannelConnectivity.IDLE
         self.failed = False
         """Whether the last attempt to connect failed."""
+        self.connecting_since = now
+        self.refused = False
+        """Whether connecting failed within `BACK_OFF_S`, so that a call can afford to wait for another attempt."""
+        self.outdated = False
+        """Whether `SubchannelTable.update` is to replace the sub-channel, which is how gRPC's back-off is ended."""
         self.losses = 0
         """How often the connection was lost."""
         self.outstanding = 0
         """The number of calls under way."""
         self.retired = False
-        """Whether the sub-channel gets no new calls, because its instance is gone, has moved, or is not usable."""
+        """Whether the sub-channel gets no new calls, because it was replaced, or its instance is gone or not usable."""
         self.channel: Any = None
         """The real channel, a grpc.Channel or a grpc.aio.Channel."""
         self.invocations: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
@@ -57,6 +72,12 @@ class Subchannel:
     def pending(self) -> bool:
         """Whether the sub-channel is still connecting: it is not ready, and its last attempt has not failed."""
         return not self.failed and self.state is not READY
+
+    def yields_to(self, instance: Instance) -> bool:
+        """Returns whether a new sub-channel should try to connect at once, given the instance as it is listed now."""
+        # A server that has asked for a new connection may still be finishing calls on the old one.
+        unused = self.state is not READY and not self.outstanding
+        return unused and (self.outdated or _news(instance) != _news(self.instance))
 
 
 class Pick:
@@ -91,6 +112,8 @@ class SubchannelTable:
         self._service = service
         self._accepts = accepting(tag, zone)
         self._port = port
+        self._clock = clock
+        self._retry_at = clock()
         self._seen: Sequence[Instance] | None = None
         self._active: dict[str, Subchannel] = {}
         self._ready: tuple[Instance, ...] | None = None
@@ -139,8 +162,8 @@ class SubchannelTable:
             if target is None:
                 continue
             subchannel = before.get(instance.id)
-            if subchannel is None or subchannel.target != target:
-                subchannel = Subchannel(instance, target)
+            if subchannel is None or subchannel.target != target or subchannel.yields_to(instance):
+                subchannel = Subchannel(instance, target, self._clock())
                 added.append(subchannel)
             subchannel.instance = instance
             self._active[instance.id] = subchannel
@@ -153,16 +176,32 @@ class SubchannelTable:
             subchannel.retired = True
         return added, retired
 
+    def retry(self) -> bool:
+        """Has the next `update` replace the refused sub-channels; returns whether there are any.
+
+        A call does this once before it fails, as a server may have returned without any news from the registry.
+        """
+        if self._clock() < self._retry_at:
+            return False
+        refused = [each for each in self._active.values() if each.refused and not each.outstanding]
+        for subchannel in refused:
+            subchannel.outdated, self._seen = True, None
+        self._retry_at = self._clock() + RETRY_S * len(refused)
+        return bool(refused)
+
     def note_state(self, subchannel: Subchannel, state: grpc.ChannelConnectivity) -> None:
         """Called when the state of a sub-channel has changed."""
         if subchannel.state is READY and state is not READY:
             subchannel.losses += 1
+            subchannel.connecting_since = self._clock()
+        if READY in (subchannel.state, state):
+            self._ready = None
         subchannel.state = state
         if state is READY:
-            subchannel.failed = False
-        elif state is TRANSIENT_FAILURE:
+            subchannel.failed = subchannel.refused = False
+        elif state is TRANSIENT_FAILURE and not subchannel.failed:
             subchannel.failed = True
-        self._ready = None
+            subchannel.refused = self._clock() - subchannel.connecting_since < BACK_OFF_S
 
     def pick(self, key: str | bytes = b"") -> Pick | None:
         """Assigns a call to a connected sub-channel; None if there is none. The caller must call `finish`."""
@@ -192,6 +231,11 @@ class SubchannelTable:
                 if subchannel.state is READY
             )
         return self._ready
+
+
+def _news(instance: Instance) -> tuple[object, ...]:
+    """Returns the facts whose change suggests that an instance's server has returned."""
+    return instance.create_revision, instance.session, instance.version, instance.state.status
 
 
 def target_of(instance: Instance, port: str | None) -> str | None:
