@@ -30,7 +30,17 @@ NAME = "localhost"
 GATEWAYS = ("consul", "zookeeper", "redis", "dns")
 SERVICES = {
     "shop": ("checkout", "orders", "invoices", "cart", "stock", "mail", "printer", "reports"),
-    "bank": ("payments", "ledger", "rates", "audit", "scoring", "search", "workers", "quotes"),
+    "bank": (
+        "payments",
+        "ledger",
+        "rates",
+        "audit",
+        "scoring",
+        "search",
+        "workers",
+        "tariffs",
+        "quotes",
+    ),
 }
 """The services of each team. A team is a user with a certificate, and a role of the same name."""
 OWNERS = {service: team for team, services in SERVICES.items() for service in services}
