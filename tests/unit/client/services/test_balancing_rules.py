@@ -16,6 +16,7 @@ from coordinator_client._transport import io_async
 from tests.support.clocks import VirtualClockLoop
 from tests.unit.client.services.grpc_channels.echoes import SERVICE, AioView, as_status
 
+pytestmark = pytest.mark.virtual_clock
 POLICIES = {
     "round-robin": api.RoundRobin,
     "weighted": api.Weighted,
