@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
-from operator import itemgetter
+from operator import countOf, itemgetter
 
 import structlog
 
 from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
-from coordinator.agent.nodes import ANONYMOUS, Reply, Unavailable
+from coordinator.agent.nodes import ANONYMOUS, PROMPT_S, Reply
 from coordinator.agent.outage import KnownTokens, staleness, trust_s
 from coordinator.agent.recursors import Recursors
 from coordinator.gateways.consul.errors import ConsulError
@@ -51,13 +51,20 @@ from coordinator.gateways.dns.queries import (
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.plugins.interface import STALE
 
-ATTEMPT_S = 1.0
-PATIENCE_S = 1.5
-"""How long a query waits for the nodes before it gets a cached answer. Resolvers give up after 2 s (RFC 8767)."""
-SILENT_S = 10.0
-"""For how long cached answers are served immediately after all nodes have timed out. Any reply ends this period."""
+LOOKUP_S = DnsSettings().dns_forward_ms / 1000
+"""How long a node takes at most, by default, to resolve the host name of an instance."""
+PATIENCE_S = PROMPT_S + 0.5
+"""How long a query waits for the nodes before it gets a cached answer.
+
+This leaves time to fail over from a silent node. Resolvers give up after 2 s (RFC 8767).
+"""
 QUESTIONS_MAX = 256
-"""The maximum number of concurrent lookups. Further queries get a cached answer, or else SERVFAIL."""
+"""The maximum number of concurrent queries to the recursors."""
+LOOKUPS_MAX = 2 * QUESTIONS_MAX
+"""The maximum number of concurrent lookups at the nodes. One name gets no more of them than remain free.
+
+Further queries get a cached answer, or else SERVFAIL.
+"""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
 REFUSED_S = 2.0
 """How long the agent waits before it retries a token that the cluster has refused."""
@@ -81,13 +88,14 @@ class Answers(Forwarder):
         super().__init__(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
         self._host = host
         self._tokens = tokens
-        self._recursors = Recursors(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
+        self._recursors = Recursors(
+            Forwarder(recursors, timeout_s, QUESTIONS_MAX, shuffled=shuffled)
+        )
         self._domain = read_domain(host.options.domain)
         named = filter(None, (host.options.domain, host.options.alt_domain))
         self._domains = sorted(map(read_domain, named), key=len, reverse=True)
         self._remembered: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
-        self._lookups: set[asyncio.Task[bytes | None]] = set()
-        self._silent_until = -math.inf
+        self._lookups: dict[asyncio.Task[bytes | None], Labels] = {}
         self._token = ""
         """The token with which the cached answers were fetched."""
         self._refused: dict[str, float] = {}
@@ -108,9 +116,9 @@ class Answers(Forwarder):
 
     async def close(self) -> None:
         """Cancels the lookups that are still running after their queries were answered."""
-        for lookup in self._lookups:
+        for lookup in (lookups := [*self._lookups, *self._recursors.running.values()]):
             lookup.cancel()
-        await asyncio.gather(*self._lookups, return_exceptions=True)
+        await asyncio.gather(*lookups, return_exceptions=True)
 
     def _wishes(self, query: Query, stream: bool, own: Labels) -> dict[str, object]:
         """Returns the request parameters that tell a node the agent's DNS settings.
@@ -129,18 +137,26 @@ class Answers(Forwarder):
         if (token := self._host.token_of_caller(self._host.tokens["dns"])) != self._token:
             self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
         known, answer = self._last(query, stream) is not None, None
-        if not (known and self._host.nodes.down) and len(self._lookups) < QUESTIONS_MAX:
+        if not (known and self._host.nodes.down) and self._has_room(query.labels):
             lookup = asyncio.create_task(self._look_up(query, packet, stream, own))
-            self._lookups.add(lookup)
-            lookup.add_done_callback(self._lookups.discard)
-            silent = asyncio.get_running_loop().time() < self._silent_until
-            patience_s = 0 if silent else PATIENCE_S
+            self._lookups[lookup] = query.labels
+            lookup.add_done_callback(self._lookups.pop)
+            patience_s = 0 if self._host.nodes.silent else PATIENCE_S
             await asyncio.wait([lookup], timeout=patience_s if known else None)
             answer = lookup.result() if lookup.done() else None
         if answer is not None and code_of(answer) != SERVFAIL:
             return answer
-        last = self._last(query, stream)
-        return answer if last is None else self._rewritten(last, query, stream)
+        if (last := self._last(query, stream)) is None:
+            return answer
+        self._warn("DNS gives a cached answer for lack of a new one", name=_name(query))
+        return self._rewritten(last, query, stream)
+
+    def _has_room(self, name: Labels) -> bool:
+        free = LOOKUPS_MAX - len(self._lookups)
+        if len(self._lookups) < free or countOf(self._lookups.values(), name) < free:
+            return True
+        self._warn("too many DNS queries wait for the nodes")
+        return False
 
     @property
     def _age_s_max(self) -> float:
@@ -150,30 +166,26 @@ class Answers(Forwarder):
         self, query: Query, packet: bytes, stream: bool, own: Labels
     ) -> bytes | None:
         """Asks a cluster node to answer the DNS query, and caches the answer."""
-        wishes, clock = self._wishes(query, stream, own), asyncio.get_running_loop().time
+        wishes, token = self._wishes(query, stream, own), self._token
         parameters = [*(staleness(self._age_s_max) or ["consistent"]), *["tcp"] * stream]
         parameters += (f"{name}={value}" for name, value in wishes.items())
-        began, token = clock(), self._token
         try:
             reply = await self._find(packet, "&".join(parameters))
-            self._silent_until = -math.inf
             answer = reply.checked()
         except ConsulError as error:
             if error.code == 403:
                 self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
                 self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
-            elif isinstance(error, Unavailable) and clock() - began > ATTEMPT_S / 2:
-                # The nodes took long to fail. For the next `SILENT_S`, serve cached answers without waiting for the
-                # nodes. A quick failure needs no such period, because it does not delay queries.
-                self._silent_until = clock() + SILENT_S
             return None
         if wishes and FOLLOWED not in reply.headers:
             hint = "upgrade the nodes, and give them a dns_consul_domain"
             self._warn("a node ignores dns_config and the agent's domains", hint=hint)
         if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
-            name = b".".join(query.labels).decode(errors="replace")
+            name = _name(query)
             self._warn("DNS finds no such name, perhaps for lack of rights", name=name, hint=_HINT)
-        if code_of(answer) in (NOERROR, NXDOMAIN) and token == self._token:
+        # A stale node does not say how old its answer is, so the answer may be at the age limit already.
+        may_age = STALE not in reply.headers or self._age_s_max == math.inf
+        if code_of(answer) in (NOERROR, NXDOMAIN) and token == self._token and may_age:
             self._remember(answer, query, stream)
         return _marked(answer, query, stream) if STALE in reply.headers else answer
 
@@ -229,7 +241,7 @@ class Answers(Forwarder):
         the user `dns` may discover.
         """
         host, token, now = self._host, self._token, asyncio.get_running_loop().time()
-        send = partial(host.nodes.read_promptly, "PUT", attempt_s=ATTEMPT_S)
+        send = partial(host.nodes.read_promptly, "PUT", work_s=LOOKUP_S)
         if now >= self._refused.get(token, now):
             reply = await send(f"{DNS}?{parameters}&own", packet, token=token)
             if reply.status != 403:
@@ -249,6 +261,10 @@ class Answers(Forwarder):
         if now - self._logged_at.get(event, -math.inf) >= LOG_PERIOD_S:
             self._logged_at[event] = now
             log.warning(event, **fields)
+
+
+def _name(query: Query) -> str:
+    return b".".join(query.labels).decode(errors="replace")
 
 
 def _room(query: Query, stream: bool) -> int:

@@ -173,6 +173,7 @@ class AgentHost:
                 raise ConsulError(500, f"Failed to reload configs: {error}") from None
             await self._adopt(config.registry)
             self.tokens = tokens
+            self.sync.end_pauses()
             first, self.options = asdict(self._first.options), config.options
             later = [n for n, v in asdict(self.options).items() if v != first[n]]
             if later := [name for name in later if name not in RELOADED]:
@@ -202,6 +203,7 @@ class AgentHost:
                 except (ConfigError, OSError) as error:
                     raise ConsulError(500, f"Can't keep the token: {error}") from None
             self.tokens[kind] = token
+            self.sync.end_pauses()
             self.sync.wake()
             log.info("a token was set through the API", kind=kind)
 
@@ -272,7 +274,9 @@ class AgentHost:
     # --- watches ----------------------------------------------------------------------------------------
 
     def _follow(self, target: str, token: Callable[[], str], wait_s: float) -> AsyncIterator[Reply]:
-        return watches.follow(self.nodes, target, lambda: self._token_of_files(token()), wait_s)
+        return watches.follow(
+            self.nodes, self.sync.news, target, lambda: self._token_of_files(token()), wait_s
+        )
 
     def _watch(self, wanted: Iterable[watches.Watch]) -> None:
         """Starts and stops watches to match `wanted`. Unchanged watches keep running."""

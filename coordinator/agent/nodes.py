@@ -1,11 +1,16 @@
-"""Sends requests to one node of the cluster, and fails over to the next node if necessary."""
+"""Sends requests to one node of the cluster, and fails over to the next node if necessary.
+
+DESIGN.md explains when a failure concerns one request, and when it concerns all.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import random
 import ssl
-from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -43,6 +48,10 @@ An error reply after this time is treated as a new outage, so the query gets a f
 CONNECT_S = 2.0
 FIND_S = 1.0
 """How long a node may take to report the id of its cluster."""
+PROBE_S = 0.75
+"""How long a node may take to answer a probe, which tells a failed node from a request that is slow or fails."""
+PROMPT_S = PROBE_S + 0.25
+"""How long `read_promptly` waits for a silent node. Most reads are answered before their probe is due."""
 PAUSE_S = 0.25
 """The pause before retrying after all nodes have failed. The pause grows with each round, up to PAUSE_S_MAX."""
 PAUSE_S_MAX = 2.0
@@ -91,17 +100,45 @@ class Unavailable(ConsulError):
         super().__init__(500, reason if reason.startswith(NO_LEADER) else f"{NO_LEADER}: {reason}")
 
 
+@dataclass(eq=False)
 class _Failed(Exception):
-    def __init__(self, reason: str, *, sent: bool, answered: bool = False) -> None:
-        super().__init__(reason)
-        self.sent = sent
-        """Whether the node may have applied the request."""
-        self.answered = answered
-        """Whether the node has replied that it can't serve the request, as opposed to being unreachable."""
+    reason: str
+    sent: bool
+    """Whether the node may have applied the request."""
+    answered: bool = False
+    """Whether the node has replied that it can't serve the request, as opposed to being unreachable."""
+    of_node: bool = False
+    """Whether the failure is known to be the node's, so that other requests would fail there too."""
+    timed_out: bool = False
+
+    def __str__(self) -> str:
+        return self.reason
+
+
+class _Moved(Exception):
+    """A request is to be sent again, to a node that has just answered. This does not count as a failure."""
+
+
+@dataclass(eq=False)
+class _Attempt:
+    """One request at one node."""
+
+    node: str
+    limit_s: float
+    is_blocking: bool = False
+    deadline: asyncio.Timeout | None = None
+    """The timeout, while the request is in flight."""
+    probe: asyncio.Task[_Failed | None] | None = None
+    interruption: _Failed | _Moved | None = None
+
+    def interrupt(self, why: _Failed | _Moved) -> None:
+        if self.deadline is not None and not self.deadline.expired():
+            self.interruption = why
+            self.deadline.reschedule(0)
 
 
 class _Attempts:
-    """Decides how long each attempt of a request may wait, how long to pause in between, and when to give up."""
+    """Decides where each attempt of a request goes, how long it may wait, how long to pause, and when to give up."""
 
     def __init__(self, node_count: int, wait_s: float, attempt_s: float, retry_s: float) -> None:
         self._clock = asyncio.get_running_loop().time
@@ -110,19 +147,30 @@ class _Attempts:
         self._waits_until = self._clock() + wait_s
         self._began_at = self._retries_until = 0.0
         self._failures = 0
+        self._tried: set[str] = set()
+        """The nodes that have failed the request in this round."""
+
+    def choose(self, nodes: Sequence[str]) -> str:
+        return next(node for node in nodes if node not in self._tried)
+
+    def start_over(self) -> None:
+        self._failures = 0
+        self._tried.clear()
 
     def begin(self) -> float:
         """Starts an attempt. Returns the remaining wait time of a blocking query, or 0 for any other request."""
         self._began_at = self._clock()
         return max(self._waits_until - self._began_at, 0.001) if self._is_blocking else 0.0
 
-    def count_failure(self, *, answered: bool) -> None:
+    def count_failure(self, node: str, *, answered: bool) -> None:
         """Counts a failed attempt. The first failure of an outage starts the retry period."""
         # If a node has served a blocking query for a while, this failure belongs to a new outage.
         served_s = SERVED_S if answered else self._attempt_s
         was_served = self._is_blocking and self._clock() - self._began_at > served_s
         if not self._failures or was_served:
-            self._failures, self._retries_until = 0, self._clock() + self._retry_s
+            self.start_over()
+            self._retries_until = self._clock() + self._retry_s
+        self._tried.add(node)
         self._failures += 1
 
     @property
@@ -138,6 +186,7 @@ class _Attempts:
             raise Unavailable(str(failed)) from None
         rounds, rest = divmod(self._failures, self._node_count)
         if not rest:
+            self._tried.clear()
             await asyncio.sleep(min(rounds * PAUSE_S, PAUSE_S_MAX) * random.uniform(0.5, 1))
 
 
@@ -150,21 +199,19 @@ class Nodes:
         """Raises InvalidArgument if the files of `tls` can't be used."""
         scheme = "http" if tls is None else "https"
         self._urls = [str(URL.build(scheme=scheme, host=h, port=p)) for h, p in addresses]
+        """The nodes in the order in which a request tries them. The first is the current node."""
         self.cluster = OwnCluster(self._urls, self._find_cluster)
         random.shuffle(self._urls)
         self._context = None if tls is None else CurrentContext(tls)
         self._server_name = None if tls is None else tls.server_name
         self._tls_1_3_only = tls_1_3_only
-        self._current = 0
-        self._left_answered = False
-        """Whether the last failover was caused by a node's error reply, as opposed to an unreachable node."""
-        self._reachable: set[str] = set()
-        """The URLs of the nodes whose last failure was an error reply, for example because they have no leader."""
-        self._movable: set[asyncio.Timeout] = set()
-        """The timeouts of the running requests that are safe to retry.
-
-        A failover expires them at once, to force a retry.
-        """
+        self._faults: dict[str, _Failed] = {}
+        """The last failure of each node. If the node was unreachable, its next reply removes the entry."""
+        self._probes: dict[str, asyncio.Task[_Failed | None]] = {}
+        self._movable: set[_Attempt] = set()
+        """The running requests that are safe to retry."""
+        self._stranded: set[_Attempt] = set()
+        """Those of them that move to the current node as soon as it gives an up-to-date reply."""
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -179,12 +226,21 @@ class Nodes:
     def __len__(self) -> int:
         return len(self._urls)
 
+    @property
+    def silent(self) -> bool:
+        """Whether all nodes are unreachable, and a request would wait for a timeout to find that out."""
+        faults = [each for each in self._faults.values() if not each.answered]
+        return len(faults) == len(self) and any(each.timed_out for each in faults)
+
     def reload_certificates(self) -> None:
         """Reads the certificate files again, even if they look unchanged. Unusable files are reported in the log."""
         if self._context is not None:
             self._context.get(force=True)
 
     async def close(self) -> None:
+        for probe in self._probes.values():
+            probe.cancel()
+        await asyncio.gather(*self._probes.values(), return_exceptions=True)
         await self._session.close()
 
     async def ask(
@@ -198,6 +254,8 @@ class Nodes:
         wait_s: float = 0.0,
         attempt_s: float = ATTEMPT_S,
         retry_s: float = RETRY_S,
+        work_s: float = 0.0,
+        is_heartbeat: bool = False,
         sink: Sink | None = None,
     ) -> Reply:
         """Returns the reply of the first node that can serve a request. Raises Unavailable, or ConsulError.
@@ -206,6 +264,7 @@ class Nodes:
         in the agent's certificate. `repeatable` allows a retry even if a node may already have applied the request.
         `wait_s` is the wait time of a blocking query; after a failover, the next node gets the remaining time. If
         `sink` is given, it consumes a response with status 200 without a time limit, and the returned body is empty.
+        A node has `attempt_s` to reply, and `work_s` more if it answers a probe.
 
         Every node is tried at least once, and retries continue until `retry_s` has passed. A stale node may refuse a
         valid token, so the other nodes are tried after such a refusal. The refusal is returned if no up-to-date node
@@ -214,27 +273,32 @@ class Nodes:
         attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
         while True:
-            number, left_s = self._current, attempts.begin()
+            node, left_s = attempts.choose(self._urls), attempts.begin()
             wait = f"&wait={left_s:.3f}s" if wait_s else ""
-            url = f"{self._urls[number]}/v1/{target}{wait}"
-            limit_s = attempt_s + left_s * (1 + JITTER)
+            attempt = _Attempt(node, attempt_s + work_s + left_s * (1 + JITTER), bool(wait_s))
             try:
-                if not self.cluster.is_checked(self._urls[number]):
-                    if await self.cluster.check(self._urls[number]):
+                if not self.cluster.is_checked(node):
+                    if await self.cluster.check(node):
                         continue
-                    raise _Failed("the node belongs to another cluster", sent=False)
-                reply = await self._send(method, url, body, token, limit_s, repeatable, sink)
+                    raise _Failed("the node belongs to another cluster", sent=False, of_node=True)
+                with self._supervising(attempt, work_s, repeatable):
+                    reply = await self._send(attempt, method, target + wait, body, token, sink)
                 if reply.is_stale_refusal and isinstance(body, bytes):
                     refusal = reply
                 elif not (refusal and repeatable and STALE in reply.headers):
+                    if reply.status < 500 and STALE not in reply.headers:
+                        self._note_success(node, is_heartbeat)
                     return reply
-                raise _Failed(
-                    "the node may have missed a change of rights", sent=False, answered=True
-                )
+                text = "the node may have missed a change of rights"
+                raise _Failed(text, sent=False, answered=True, of_node=True)
+            except _Moved:
+                attempts.start_over()
             except _Failed as failed:
-                attempts.count_failure(answered=self._note_reachability(number, failed))
-                self._leave(number, failed)
+                attempts.count_failure(node, answered=failed.answered)
+                await self._note_failure(attempt, failed, is_heartbeat)
                 if failed.sent and not repeatable:
+                    # Only the caller can repeat this request, and must then reach another node.
+                    self._leave(node, failed)
                     text = f"rpc error: the request may or may not have been applied: {failed}"
                     raise ConsulError(500, text) from None
                 if refusal and attempts.tried_all_nodes:
@@ -242,7 +306,7 @@ class Nodes:
                 await attempts.pause_or_give_up(failed)
 
     async def read_promptly(
-        self, method: str, target: str, body: bytes, *, token: str, attempt_s: float
+        self, method: str, target: str, body: bytes, *, token: str, work_s: float
     ) -> Reply:
         """Like `ask`, for a read that must not wait for a cluster that is down. It tries each node at most once.
 
@@ -252,35 +316,79 @@ class Nodes:
         """
         if not self.down:
             return await self.ask(
-                method, target, body, token=token, repeatable=True, attempt_s=attempt_s, retry_s=0
+                method,
+                target,
+                body,
+                token=token,
+                repeatable=True,
+                attempt_s=PROMPT_S,
+                work_s=work_s,
+                retry_s=0,
             )
-        for url in [*self._reachable]:
+        for node in [node for node, fault in self._faults.items() if fault.answered]:
+            attempt = _Attempt(node, PROMPT_S + work_s)
             try:
-                return await self._send(
-                    method, f"{url}/v1/{target}", body, token, attempt_s, False, None
-                )
+                with self._supervising(attempt, work_s, movable=False):
+                    return await self._send(attempt, method, target, body, token)
             except _Failed as failed:
-                if not failed.answered:
-                    self._reachable.discard(url)
+                await self._note_failure(attempt, failed, is_heartbeat=False)
         raise Unavailable("no node can be reached")
 
     async def _find_cluster(self, url: str) -> int:
         try:
-            reply = await self._send("GET", f"{url}/v1/{CLUSTER}", b"", "", FIND_S, False, None)
+            reply = await self._send(_Attempt(url, FIND_S), "GET", CLUSTER)
             # Nodes of earlier releases don't know the path.
             return int(reply.body) if reply.status == 200 else 0
         except (_Failed, ValueError):
             return 0
 
+    def _probe(self, node: str) -> asyncio.Task[_Failed | None]:
+        """Returns a task that finds out what is wrong with a node, if anything. Concurrent callers share it."""
+
+        async def probe() -> _Failed | None:
+            try:
+                reply = await self._send(_Attempt(node, PROBE_S), "GET", CLUSTER)
+            except _Failed as failed:
+                return failed
+            is_sick = reply.body.strip() == b"0" or STALE in reply.headers
+            return _Failed(NO_LEADER, sent=False, answered=True) if is_sick else None
+
+        if node not in self._probes or self._probes[node].done():
+            self._probes[node] = asyncio.create_task(probe())
+        return self._probes[node]
+
+    @contextmanager
+    def _supervising(self, attempt: _Attempt, work_s: float, movable: bool) -> Iterator[None]:
+        """Probes the node of a slow attempt early enough that the probe does not delay a failover."""
+
+        def start_probe() -> None:
+            attempt.probe = self._probe(attempt.node)
+            if work_s:
+                attempt.probe.add_done_callback(end_if_silent)
+
+        def end_if_silent(probe: asyncio.Task[_Failed | None]) -> None:
+            if not probe.cancelled() and (fault := probe.result()) and not fault.answered:
+                attempt.interrupt(fault)
+
+        due_s = max(attempt.limit_s - work_s, PROMPT_S) - PROBE_S
+        timer = asyncio.get_running_loop().call_later(due_s, start_probe)
+        if movable:
+            self._movable.add(attempt)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            self._movable.discard(attempt)
+            self._stranded.discard(attempt)
+
     async def _send(
         self,
+        attempt: _Attempt,
         method: str,
-        url: str,
-        body: bytes | AsyncIterable[bytes],
-        token: str,
-        limit_s: float,
-        repeatable: bool,
-        sink: Sink | None,
+        target: str,
+        body: bytes | AsyncIterable[bytes] = b"",
+        token: str = "",
+        sink: Sink | None = None,
     ) -> Reply:
         headers = {"X-Consul-Token": token} if token else {}
         options: dict[str, Any] = {"headers": headers, "allow_redirects": False}
@@ -290,17 +398,15 @@ class Nodes:
             if self._tls_1_3_only:
                 context.minimum_version = ssl.TLSVersion.TLSv1_3
             options |= {"ssl": context, "server_hostname": self._server_name}
-        deadline = asyncio.timeout(limit_s)
+        url = URL(f"{attempt.node}/v1/{target}", encoded=True)
         try:
-            async with deadline:
-                if repeatable:
-                    self._movable.add(deadline)
-                sending = self._session.request(
-                    method, URL(url, encoded=True), data=body or None, **options
-                )
+            async with asyncio.timeout(attempt.limit_s) as attempt.deadline:
+                sending = self._session.request(method, url, data=body or None, **options)
                 async with sending as response:
+                    if (fault := self._faults.get(attempt.node)) and not fault.answered:
+                        del self._faults[attempt.node]
                     if sink is not None and response.status == 200:
-                        deadline.reschedule(None)
+                        attempt.deadline.reschedule(None)
                         await sink(response)
                         return Reply(response.status, response.headers, b"")
                     reply = Reply(response.status, response.headers, await response.read())
@@ -308,13 +414,19 @@ class Nodes:
             # Build a new message, because the error's own text contains the repr of the TLS context.
             reason = error.__cause__ or error.strerror
             text = f"Cannot connect to host {error.host}:{error.port}: {reason}"
-            raise _Failed(text, sent=False) from None
+            raise _Failed(text, sent=False, of_node=True) from None
         except aiohttp.ConnectionTimeoutError as error:
-            raise _Failed(str(error), sent=False) from None
+            raise _Failed(str(error), sent=False, of_node=True, timed_out=True) from None
         except (aiohttp.ClientError, OSError) as error:
-            raise _Failed(str(error) or "the node does not answer", sent=True) from None
+            if isinstance(why := attempt.interruption, _Failed):
+                raise replace(why, sent=True, of_node=True) from None
+            text, timed_out = (
+                str(error) or "the node does not answer",
+                isinstance(error, TimeoutError),
+            )
+            raise why or _Failed(text, sent=True, timed_out=timed_out) from None
         finally:
-            self._movable.discard(deadline)
+            attempt.deadline = None
         if reply.status == 500 and reply.body.startswith(_SICK):
             # A streamed body can't be sent again. Set `sent` for it, which prevents a retry, even if the node has not
             # applied the request.
@@ -324,29 +436,40 @@ class Nodes:
             return reply._replace(body=b"Permission denied") if reply.status == 403 else reply
         return reply
 
-    def _note_reachability(self, number: int, failed: _Failed) -> bool:
-        """Updates `_reachable` after a node has failed a request. Returns whether the node is still replying."""
-        if failed.answered:
-            self._reachable.add(self._urls[number])
-            return True
-        # This request may only have failed because another request's failover interrupted it. If the node replied to
-        # that other request, it still counts as reachable.
-        if number != self._current and self._left_answered:
-            return True
-        self._reachable.discard(self._urls[number])
-        return False
-
-    def _leave(self, number: int, failed: _Failed) -> None:
-        """Fails over to the next node, and interrupts the repeatable requests so that they retry there.
-
-        A node that hangs would otherwise never answer their blocking queries.
-        """
-        if number != self._current or len(self._urls) == 1:
+    def _note_success(self, node: str, is_heartbeat: bool) -> None:
+        """Moves the stranded requests to the current node, if that is the node that has given an up-to-date reply."""
+        if node != self._urls[0]:
             return
-        self._current, self._left_answered = (number + 1) % len(self._urls), failed.answered
+        if is_heartbeat:
+            # Only heartbeats would reveal that the node of a blocking query hangs, so both must use the same node.
+            self._stranded.update(each for each in self._movable if each.is_blocking)
+        while self._stranded:
+            if (attempt := self._stranded.pop()).node != node:
+                attempt.interrupt(_Moved())
+
+    async def _note_failure(self, attempt: _Attempt, failed: _Failed, is_heartbeat: bool) -> None:
+        """Leaves the node of a failed attempt, unless a probe shows that the failure is the request's own."""
+        node = attempt.node
+        fault: _Failed | None = failed
+        if not (failed.of_node or is_heartbeat or (self.down and failed.answered)):
+            fault = await asyncio.shield(attempt.probe or self._probe(node))
+        self.cluster.forget(self._urls[1:])
+        if fault is None:
+            return
+        # A copy has no traceback, which would keep the request's body in memory.
+        self._faults[node] = replace(fault)
+        self._leave(node, failed)
+        if is_heartbeat and not fault.answered and len(self) > 1:
+            for each in self._movable:
+                if each.node == node:
+                    each.interrupt(fault)
+
+    def _leave(self, node: str, failed: _Failed) -> None:
+        """Makes the next node the current one, unless another request has done so."""
+        if node != self._urls[0] or len(self) == 1:
+            return
+        self._urls.append(self._urls.pop(0))
+        self.cluster.forget(self._urls)
+        self._stranded.update(each for each in self._movable if each.node == node)
         if not self.down:
-            log.info("moving to another node", failed=self._urls[number], reason=str(failed))
-        for deadline in self._movable:
-            if not deadline.expired():
-                deadline.reschedule(0)
-        self._movable.clear()
+            log.info("moving to another node", failed=node, reason=str(failed))

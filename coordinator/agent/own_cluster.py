@@ -28,8 +28,8 @@ class OwnCluster:
 
         It is 0 while no node has reported a cluster. It is None before `choose`, and if there is only one node.
         """
-        self._checked = ""
-        """The URL of the node in use, once that node has passed `check`."""
+        self._checked: set[str] = set()
+        """The URLs of the nodes in use that have passed `check`."""
         self._lock = asyncio.Lock()
         self._reported = ""
 
@@ -41,6 +41,7 @@ class OwnCluster:
         counts = Counter(filter(None, ids))
         if counts and self._id not in counts:
             self._id = counts.most_common(1)[0][0]
+            self._checked.clear()
         self._id = self._id or 0
         mixed = mixed_clusters(dict(zip(self._urls, ids, strict=True)))
         if mixed and mixed != self._reported:
@@ -52,7 +53,11 @@ class OwnCluster:
 
         The id is verified again whenever the agent fails over to the node.
         """
-        return self._id is None or url == self._checked
+        return self._id is None or url in self._checked
+
+    def forget(self, urls: Sequence[str]) -> None:
+        """Requires a new `check` before these nodes are used again."""
+        self._checked.difference_update(urls)
 
     async def check(self, url: str) -> bool:
         """Returns False if a node belongs to another cluster.
@@ -66,6 +71,6 @@ class OwnCluster:
                 return True
             if (found := await self._find(url)) not in (0, self._id):
                 await self.choose()
-            own = found in (0, self._id)
-            self._checked = url if own else ""
+            if own := found in (0, self._id):
+                self._checked.add(url)
             return own

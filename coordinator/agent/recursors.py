@@ -17,20 +17,30 @@ _SIZES = {A: 4, AAAA: 16}
 _POINTER = 0xC0
 
 
-class Recursors(Forwarder):
-    """A DNS forwarder that can also send its own queries, to look up host names."""
+class Recursors:
+    """Looks host names up. Concurrent queries share the lookup of a name, so a slow name leaves room for others."""
+
+    def __init__(self, forwarder: Forwarder) -> None:
+        self._ask = forwarder.ask
+        self.running: dict[tuple[str, int], asyncio.Task[list[bytes]]] = {}
 
     async def find(self, hosts: Sequence[str]) -> list[bytes]:
         """Returns the IPv4 and IPv6 addresses of hosts."""
-        found = await asyncio.gather(*(self._find(host, type) for host in hosts for type in _SIZES))
+        found = await asyncio.gather(*(self._join(host, type) for host in hosts for type in _SIZES))
         return list(dict.fromkeys(packed for some in found for packed in some))
+
+    def _join(self, host: str, type: int) -> asyncio.Future[list[bytes]]:
+        if (key := (host, type)) not in self.running:
+            self.running[key] = asyncio.create_task(self._find(host, type))
+            self.running[key].add_done_callback(lambda _: self.running.pop(key))
+        return asyncio.shield(self.running[key])
 
     async def _find(self, host: str, type: int) -> list[bytes]:
         packet = HEADER.pack(0, RD, 1, 0, 0, 0) + write_host(host) + _QUESTION.pack(type, IN)
         query = read_query(packet)
-        answer = await self.ask(query, packet, stream=False)
+        answer = await self._ask(query, packet, stream=False)
         if answer is not None and HEADER.unpack_from(answer)[1] & TC:
-            answer = await self.ask(query, packet, stream=True) or answer
+            answer = await self._ask(query, packet, stream=True) or answer
         if answer is None or code_of(answer) != NOERROR:
             return []
         return addresses_in(answer, len(packet))

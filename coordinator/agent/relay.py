@@ -31,6 +31,7 @@ _REPEATABLE = ("session/renew/", "session/destroy/")
 _ABOUT_HOST = ("session/create", "event/list")
 _PUBLIC = ("status/leader", "status/peers", "catalog/datacenters")
 """The endpoints that need no token in Consul."""
+_AGE_MS = "X-Consul-LastContact"
 _PASSED = ("x-consul-", "x-coordinator-", "content-type", "allow")
 
 
@@ -183,14 +184,19 @@ class Relay:
             reply, age_s = last
             if reply.headers[INDEX] != index or clock() >= ends_at:
                 age_ms = str(round(1000 * age_s))
-                marks = {"X-Consul-KnownLeader": "false", "X-Consul-LastContact": age_ms}
+                marks = {"X-Consul-KnownLeader": "false", _AGE_MS: age_ms}
                 response = _response(reply)
                 response.headers.update(marks | {STALE: "yes"})
                 return response
             await asyncio.sleep(min(POLL_S, ends_at - clock()))
 
     def _last(self, question: tuple[str, ...], kept_s: float) -> tuple[Reply, float] | None:
-        return self._remembered.get(question, min(kept_s, self._tokens.age_s_max(question[0])))
+        """Returns the cached answer and its age, which includes how old it was when the node sent it."""
+        if (last := self._remembered.get(question, self._tokens.age_s_max(question[0]))) is None:
+            return None
+        reply, age_s = last
+        age_s += int(reply.headers.get(_AGE_MS, 0)) / 1000
+        return (reply, age_s) if age_s <= kept_s else None
 
     def _remember(self, question: tuple[str, ...], reply: Reply) -> None:
         if INDEX in reply.headers:

@@ -106,6 +106,7 @@ class Sync:
         """When the agent last heard of a change of users, roles or tokens."""
         self.beaten = asyncio.Event()
         """An event that is set by each heartbeat that the cluster accepts."""
+        self._news = asyncio.Event()
         self.datacenter = identity.datacenter or "dc1"
         self.began = 0
         """The cluster's revision at the first heartbeat, or 0 if it is unknown."""
@@ -132,6 +133,16 @@ class Sync:
     def wake(self) -> None:
         """Wakes `repair`, which writes the entries that differ from the catalog."""
         self._due.set()
+
+    def end_pauses(self) -> None:
+        """Retries failed watches and refused entries now, because the cluster is back or rights have changed."""
+        self._news.set()
+        self._news = asyncio.Event()
+        self._refused = dict.fromkeys(self._refused, (None, 0.0))
+
+    def news(self) -> asyncio.Event:
+        """Returns an event that the next `end_pauses` sets."""
+        return self._news
 
     async def ask(
         self,
@@ -163,6 +174,7 @@ class Sync:
             repeatable=True,
             attempt_s=identity.ttl_s / 5 + hold_s,
             retry_s=hold_s,
+            is_heartbeat=path == protocol.HEARTBEAT,
         )
         if reply.status == 404:
             raise Unavailable(
@@ -212,6 +224,8 @@ class Sync:
             log.info("connected to the cluster", host=self._identity.name)
         if self._trouble or self._refused or pulse.marks != self._marks or HOST not in pulse.marks:
             self.wake()
+        if self._trouble or pulse.accounts_revision != self._accounts_revision:
+            self.end_pauses()
         self._nodes.down, self._trouble = False, ""
         self._marks, self.authentication = pulse.marks, pulse.authentication
         if pulse.accounts_revision != self._accounts_revision:
@@ -267,10 +281,11 @@ class Sync:
                 try:
                     await self.write(id, entry)
                     self.denied.pop(id, None)
-                except Unavailable:
+                except Unavailable as error:
                     # A non-empty `_refused` makes the next successful heartbeat start another repair.
                     self._refused[id] = None, 0.0
-                    return
+                    if id == HOST or self._nodes.down or isinstance(error, _NotJoined):
+                        return
                 except ConsulError as error:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
                     # Pause before retrying a refused write. The pause ends early if the entry changes, for example by

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
@@ -26,7 +27,7 @@ RETRY_S = 5.0
 INDEX = "X-Consul-Index"
 
 Follow = Callable[[str, Callable[[], str], float], AsyncIterator[Reply]]
-"""The type of `follow` with its argument `nodes` already bound.
+"""The type of `follow` with its arguments `nodes` and `news` already bound.
 
 If the callable `token` returns an empty string, the agent's default token is used.
 """
@@ -101,15 +102,20 @@ class Watch(Document, forbid_unknown_fields=True):
 
 
 async def follow(
-    nodes: Nodes, target: str, token: Callable[[], str], wait_s: float
+    nodes: Nodes,
+    news: Callable[[], asyncio.Event],
+    target: str,
+    token: Callable[[], str],
+    wait_s: float,
 ) -> AsyncIterator[Reply]:
     """Repeats a blocking query forever, and yields each result. `target` must contain a `?`.
 
-    If the token is refused, yields an empty reply with the status 403.
+    If the token is refused, yields an empty reply with the status 403. `news` returns an event that ends the pause
+    after a failure.
     """
     index, failing = "0", False
     while True:
-        sent = token()
+        sent, changed = token(), news()
         try:
             reply = await nodes.ask(
                 "GET",
@@ -129,7 +135,9 @@ async def follow(
             if not failing:
                 log.warning("a watch fails", query=target, reason=error.message)
             failing = True
-            await asyncio.sleep(RETRY_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_S):
+                    await changed.wait()
             continue
         index, failing = reply.headers[INDEX], False
         yield reply

@@ -5,7 +5,7 @@ import dns.query
 import dns.rcode
 import pytest
 
-from coordinator.agent.dns import ATTEMPT_S
+from coordinator.agent.nodes import PROMPT_S
 from tests.consul.processes import Processes
 from tests.consul.test_agent_clients import start_agent
 from tests.support.waiting import wait_until
@@ -17,7 +17,7 @@ def test_the_last_node_answers_new_names_and_silent_nodes_delay_nothing(cluster,
     with Processes(tmp_path / "programs") as processes:
         host, port = start_agent(processes, cluster, "db1").dns.split(":")
 
-        def ask(number, timeout_s=ATTEMPT_S * 0.9):
+        def ask(number, timeout_s=PROMPT_S * 0.9):
             query = dns.message.make_query(f"{number:08x}.addr.consul", "A")
             return dns.query.udp(query, host, timeout_s, int(port))
 

@@ -39,7 +39,7 @@ MUTATIONS = [
     of(
         "queries-leave-a-node-that-hangs",
         "agent/nodes",
-        "deadline.reschedule(0)",
+        "self.deadline.reschedule(0)",
         "pass",
         "test_nodes.py::test_a_blocking_query_leaves_a_node_that_hangs",
     ),

@@ -111,7 +111,7 @@ MUTATIONS = [
     Mutation(
         "agents-at-stale-nodes-keep-their-refusal",
         "coordinator/agent/nodes.py",
-        "STALE in reply.headers",
+        "repeatable and STALE in reply.headers",
         "False",
         OVERRULED,
     ),

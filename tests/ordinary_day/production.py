@@ -23,13 +23,24 @@ from coordinator.tools.localcluster import launch
 from coordinator_client import Tls, aio
 from tests.cluster import nursery
 from tests.cluster.registrants import HOST, SETTLE_S, Etcd, context_of, insist
+from tests.ordinary_day.name_server import SlowNameServer
 from tests.support.ports import find_free_ports
 
 NAME = "localhost"
 """The host name by which members, clients and the agent reach the nodes. No other name resolves on every machine."""
 GATEWAYS = ("consul", "zookeeper", "redis", "dns")
 SERVICES = {
-    "shop": ("checkout", "orders", "invoices", "cart", "stock", "mail", "printer", "reports"),
+    "shop": (
+        "checkout",
+        "orders",
+        "invoices",
+        "cart",
+        "stock",
+        "mail",
+        "printer",
+        "reports",
+        "archive",
+    ),
     "bank": (
         "payments",
         "ledger",
@@ -223,12 +234,16 @@ class Production(AsyncExitStack):
 
     async def _start_agent(self) -> None:
         tls = self.tls["agent"]
+        listen = asyncio.get_running_loop().create_datagram_endpoint
+        recursor, self.name_server = await listen(SlowNameServer, (HOST, 0))
+        self.callback(recursor.close)
         settings = {
             "node_name": "host1",
             "advertise_addr": HOST,
             "data_dir": str(self.folder / "agent"),
             "ports": {"http": self.agent.ports["consul"], "dns": self.agent.ports["dns"]},
             "acl": {"tokens": {"default": self.tokens["shop"]}},
+            "recursors": [f"{HOST}:{recursor.get_extra_info('sockname')[1]}"],
             "log_json": True,
         } | {name: getattr(tls, name) for name in ("ca_file", "cert_file", "key_file")}
         file = self.folder / "agent.json"

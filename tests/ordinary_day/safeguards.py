@@ -66,6 +66,7 @@ METRICS = {
 MESSAGES = {
     "clients are still returning": (STARVATION, RESTART),
     ".* dials, and there is a connection already": (STARVATION, RESTART),
+    "DNS gives a cached answer": (DELAY, STARVATION, RESTART),
     "service died": (),
     # On a starved machine, a reboot can outlast the critical timeout. The model reports the removal of a live instance.
     "removed an instance": (STARVATION,),

@@ -118,7 +118,7 @@ def test_a_broken_answer_has_no_addresses():
 
 
 async def test_no_query_waits_for_a_cluster_that_is_known_to_be_away(tmp_path, monkeypatch):
-    monkeypatch.setattr("coordinator.agent.dns.ATTEMPT_S", 60)
+    monkeypatch.setattr("coordinator.agent.nodes.PROMPT_S", 60)
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
         contextlib.closing(await Resolver(recursor).start()) as server,

@@ -8,19 +8,28 @@ from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
+from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.plugins.interface import STALE
 from tests.support.ports import find_free_ports
 from tests.support.waiting import forever, until
 
 
 @contextlib.asynccontextmanager
-async def scripted(*answers, count=2):
-    """Yields nodes that give these answers in turn, whichever is asked, and the requests that they get."""
+async def scripted(*answers, count=2, probes="works"):
+    """Yields nodes that give these answers in turn, whichever is asked, and the requests that they get.
+
+    `probes` is the answer to all probes, which are not recorded.
+    """
     script, seen, ports = list(answers), [], find_free_ports(count)
 
     async def answer(request):
-        seen.append(request)
-        match script.pop(0):
+        if not (is_probe := request.path.endswith(CLUSTER)):
+            seen.append(request)
+        match probes if is_probe else script.pop(0):
+            case asyncio.Event() as released:
+                await released.wait()
+            case "has no leader":
+                return web.Response(text="0")
             case "breaks":
                 request.transport.abort()
             case "hangs":
@@ -97,7 +106,7 @@ async def test_a_blocking_query_leaves_a_node_that_hangs():
         asking = nodes.ask("GET", "kv/a?index=7", token="", repeatable=True, wait_s=600)
         query = asyncio.create_task(asking)
         await until(lambda: seen)
-        await write(nodes, repeatable=True, attempt_s=0.2)
+        await write(nodes, repeatable=True, is_heartbeat=True, attempt_s=0.2)
         await until(query.done)
         first, second = (request for request in seen if request.method == "GET")
         assert first.host != second.host and second.query["index"] == "7"
@@ -105,14 +114,16 @@ async def test_a_blocking_query_leaves_a_node_that_hangs():
 
 
 async def test_in_an_outage_only_a_node_that_still_replies_is_read():
-    async with scripted("breaks", "refuses", "breaks", "lags", "breaks", count=3) as (nodes, seen):
+    async with scripted(
+        "breaks", "refuses", "breaks", "lags", "breaks", count=3, probes="breaks"
+    ) as (nodes, seen):
         with pytest.raises(Unavailable):
-            await write(nodes, repeatable=True, retry_s=0)
+            await write(nodes, repeatable=True, is_heartbeat=True, retry_s=0)
         nodes.down = True
-        assert (await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)).body == b"old"
+        assert (await nodes.read_promptly("GET", "a", b"", token="", work_s=10)).body == b"old"
         for _ in range(2):
             with pytest.raises(Unavailable):
-                await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)
+                await nodes.read_promptly("GET", "a", b"", token="", work_s=10)
         assert [each.host for each in seen[3:]] == [seen[1].host] * 2
 
 
@@ -126,9 +137,67 @@ async def test_in_an_outage_a_node_of_another_cluster_is_not_read(monkeypatch):
         await nodes.cluster.choose()
         for _ in range(2):
             with pytest.raises(Unavailable):
-                await write(nodes, repeatable=True, retry_s=0)
+                await write(nodes, repeatable=True, is_heartbeat=True, retry_s=0)
             moved.add(f"http://{seen[0].host}")
         nodes.down = True
         with pytest.raises(Unavailable):
-            await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)
+            await nodes.read_promptly("GET", "a", b"", token="", work_s=10)
         assert len(seen) == 3
+
+
+async def blocking_query(nodes, seen):
+    """Starts a query that has no time for retries, and returns its task once a node has it."""
+    asking = nodes.ask("GET", "kv/b?index=7", token="", repeatable=True, wait_s=600, retry_s=0)
+    query = asyncio.create_task(asking)
+    await until(lambda: seen)
+    return query
+
+
+@pytest.mark.parametrize("probes", ["works", "has no leader", "breaks"])
+@pytest.mark.parametrize("fault", ["breaks", "hangs", "refuses", "loses leadership"])
+async def test_a_request_that_fails_everywhere_disturbs_no_other(fault, probes, monkeypatch):
+    monkeypatch.setattr("coordinator.agent.nodes.PROBE_S", 60)
+    changed = asyncio.Event()
+    async with scripted(changed, fault, fault, probes=probes) as (nodes, seen):
+        query = await blocking_query(nodes, seen)
+        with pytest.raises(Unavailable):
+            await write(nodes, repeatable=True, attempt_s=0.1, retry_s=0)
+        changed.set()
+        assert (await query).body == b"true" and not nodes.silent
+        assert [each.method for each in seen].count("GET") == 1
+
+
+@pytest.mark.parametrize("fault", ["breaks", "refuses"])
+async def test_a_request_leaves_a_healthy_node_alone(fault, monkeypatch):
+    monkeypatch.setattr("coordinator.agent.nodes.PROBE_S", 60)
+    async with scripted(fault, "works", "works") as (nodes, seen):
+        await write(nodes, repeatable=True)
+        await write(nodes)
+        assert seen[0].host == seen[2].host != seen[1].host
+
+
+@pytest.mark.parametrize(
+    ("fault", "probes"), [("hangs", "hangs"), ("refuses", "has no leader"), ("refuses", "lags")]
+)
+async def test_all_requests_leave_a_node_that_fails_its_probe(fault, probes):
+    async with scripted("hangs", fault, "works", "works", probes=probes) as (nodes, seen):
+        query = await blocking_query(nodes, seen)
+        await nodes.read_promptly("PUT", "a", b"", token="", work_s=600)
+        assert (await query).body == b"true" and seen[3].host != seen[0].host
+
+
+async def test_a_blocking_query_returns_to_the_node_of_the_heartbeats():
+    async with scripted("breaks", "hangs", "works", "works") as (nodes, seen):
+        query = await blocking_query(nodes, seen)
+        await until(lambda: len(seen) == 2)
+        await write(nodes, repeatable=True, is_heartbeat=True)
+        assert (await query).body == b"true" and seen[3].host == seen[2].host
+
+
+async def test_any_reply_ends_the_silence():
+    async with scripted("hangs", "works", count=1, probes="hangs") as (nodes, _):
+        with pytest.raises(Unavailable):
+            await nodes.read_promptly("PUT", "a", b"", token="", work_s=600)
+        assert nodes.silent
+        await write(nodes)
+        assert not nodes.silent

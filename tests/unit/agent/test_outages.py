@@ -134,6 +134,7 @@ async def test_a_cached_name_does_not_wait_for_silent_nodes(consul, agent, monke
             patch.setattr(Nodes, "read_promptly", silent)
             assert await found(agent, "web") == ["10.0.0.2"]
             given_up.release()
+            patch.setattr(Nodes, "silent", True)
             patch.setattr("coordinator.agent.dns.PATIENCE_S", 60)
             assert await found(agent, "web") == ["10.0.0.2"]
         await register(consul, "web", "10.0.0.3")
