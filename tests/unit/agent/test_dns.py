@@ -34,7 +34,7 @@ async def found(agent, service, kind="A"):
 
 
 @pytest.mark.ci
-async def test_tokens(consul, agent):
+async def test_only_a_refused_token_makes_dns_fall_back(consul, agent):
     root, own = await consul.user("root"), await machine_user(consul, "db1")
     tokens = {"agent": own["X_Consul_Token"]}
     for user, service in ("default", "a"), ("reader", "b"), ("dns", "c"):
@@ -54,6 +54,9 @@ async def test_tokens(consul, agent):
             assert await visible() == ["b", "c"]
             await consul.change(DeleteUser("reader"))
             assert await visible() == ["c"]
+            await agent.host.set_token("dns", tokens["default"])
+            assert await visible() == ["a", "c"]
+            await agent.host.set_token("dns", tokens["reader"])
             await consul.change(DeleteUser("db1"))
             assert await found(agent, "c") == "SERVFAIL"
     assert [each["event"] for each in logs if "DNS" in each["event"]] == [
