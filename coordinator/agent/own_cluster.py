@@ -71,6 +71,7 @@ class OwnCluster:
                 return True
             if (found := await self._find(url)) not in (0, self._id):
                 await self.choose()
-            if own := found in (0, self._id):
+            own = found in (0, self._id)
+            if own:
                 self._checked.add(url)
             return own
