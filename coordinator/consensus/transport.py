@@ -33,6 +33,7 @@ from coordinator.consensus.interface import Peer
 from coordinator.consensus.own_address import OwnAddress
 from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.errors import NotYet, listen_error
+from coordinator.net.listening import listen
 
 _log = logging.getLogger(__name__)
 
@@ -135,7 +136,11 @@ class TcpTransport:
         address = settings.bind_address or settings.this.address
         host, port = split_address(address)
         try:
-            self._server = await loop.create_server(lambda: Connection(self, None), host, port)
+            if host == "::":  # The event loop's own socket would refuse IPv4.
+                (bound,), _ = listen(host, port, socket.SOCK_STREAM)
+                self._server = await loop.create_server(lambda: Connection(self, None), sock=bound)
+            else:
+                self._server = await loop.create_server(lambda: Connection(self, None), host, port)
         except socket.gaierror as error:
             raise NotYet(f"the peer address {address} can't be resolved: {error}") from None
         except OSError as error:

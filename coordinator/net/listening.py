@@ -25,8 +25,11 @@ def listen(
     """Binds a socket of each kind to each address of a host, all on one port. Returns the sockets and the port.
 
     Port 0 is any free port. A host name may have addresses that this machine lacks, such as ::1 where IPv6 is turned
-    off. They are skipped, unless the name has no other address. Raises OSError.
+    off. They are skipped, unless the name has no other address. The host `::` stands for all interfaces of both IP
+    versions, or of IPv4 on a machine without IPv6. Raises OSError.
     """
+    if host == "::" and not _has_ipv6():
+        host = "0.0.0.0"
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     addresses: list[SockAddr] = [
         (family, address) for family, _, _, _, address in dict.fromkeys(found)
@@ -59,6 +62,14 @@ def has_given_up(accepted: socket.socket) -> bool:
         return accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _ESTABLISHED
     except OSError:
         return False
+
+
+def _has_ipv6() -> bool:
+    try:
+        socket.socket(socket.AF_INET6).close()
+    except OSError as error:
+        return error.errno not in _NOT_HERE
+    return True
 
 
 def _listen(

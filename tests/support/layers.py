@@ -60,7 +60,7 @@ PACKAGES = {
         "msgspec zstandard structlog pysyncobj",
     ),
     "consensus": allow(
-        "errors settings.core certificates",
+        "errors settings.core certificates net.listening",
         "msgspec zstandard structlog xxhash coordinator_common.snapshot_format",
     ),
     "node": allow(

@@ -16,7 +16,7 @@ from coordinator.settings.core import parse_cluster
 from coordinator.tools.certs.folder import ADMIN
 from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.recovery.command import CLONE, REVISION_BUMP, echo_lines, given_command
-from coordinator.tools.setup.folders import installation, machines_of, write_folders
+from coordinator.tools.setup.folders import installation, look_up, machines_of, write_folders
 from coordinator.tools.setup.membership import Setup
 from coordinator.tools.setup.systemd import Service, read_archive, read_folder
 
@@ -67,12 +67,13 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
             check_host(alias)
     except ValueError as error:
         raise ConfigError(f"--alias: {error}") from None
+    notes = look_up(machines)
     write_folders(folder, machines, aliases)
     admin = shlex.quote(str(folder / ADMIN))
     lines = [f"Wrote {folder}. Keep it in a safe place: {admin}/ca.key can sign any certificate."]
     if len(machines) % 2 == 0:
         lines.append(f"{len(machines)} nodes tolerate no more failures than {len(machines) - 1}.")
-    lines += ["", "Start each node:"]
+    lines += [*notes, "", "Start each node:"]
     lines += [installation(folder, machine) for machine in machines]
     lines += ["", "Then use the cluster:", f"  coordctl --context {admin} status"]
     echo_lines(lines)

@@ -6,15 +6,18 @@ import json
 import os
 import shlex
 import shutil
+import socket
 import tempfile
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import cached_property
 from importlib import resources
 from pathlib import Path
 
 from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
-from coordinator.net.naming import check_name, is_wildcard
+from coordinator.net.naming import check_name, is_loopback, is_wildcard
 from coordinator.tools.certs.authority import Authority, Use, create_authority
 from coordinator.tools.certs.folder import (
     ADMIN,
@@ -46,10 +49,34 @@ class Machine:
         """Returns `host:port`."""
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
 
+    @cached_property
+    def families(self) -> set[socket.AddressFamily]:
+        """The families of the host's addresses; empty if this machine can't resolve its name."""
+        try:
+            found = socket.getaddrinfo(self.host, None, type=socket.SOCK_STREAM)
+        except (OSError, UnicodeError):
+            return set()
+        # /etc/hosts often gives a machine's own name a loopback address, which says nothing about its network.
+        local = is_loopback(self.host)
+        return {each[0] for each in found if local or not is_loopback(str(each[4][0]))}
+
     @property
     def everywhere(self) -> str:
-        """The wildcard address for listening on all of the machine's interfaces."""
-        return "[::]" if ":" in self.host else "0.0.0.0"
+        """The wildcard address for listening on all of the machine's interfaces. `[::]` includes IPv4."""
+        return "[::]" if socket.AF_INET6 in self.families else "0.0.0.0"
+
+
+def look_up(machines: Sequence[Machine]) -> list[str]:
+    """Resolves all hosts at once. Returns a line for the operator if that fails for some."""
+    with ThreadPoolExecutor(MACHINES_MAX) as pool:
+        unknown = ", ".join(
+            filter(None, pool.map(lambda m: "" if m.families else m.host, machines))
+        )
+    note = (
+        f"This machine finds no network address for {unknown}. If a host has only IPv6, replace any 0.0.0.0 by [::] "
+        f"in its {SETTINGS}."
+    )
+    return [note] if unknown else []
 
 
 def installation(folder: Path, machine: Machine, *options: str) -> str:

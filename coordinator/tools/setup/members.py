@@ -209,7 +209,7 @@ class Members:
             address = settings.client_address
             host, port = split_address(address)
             if is_wildcard(host):
-                address = f"[::1]:{port}" if ":" in host else f"127.0.0.1:{port}"
+                address = f"127.0.0.1:{port}"  # A listener at [::] accepts IPv4 too.
         if not settings.tls_cert_file:
             return open_channel(address, None)
         authorities = (

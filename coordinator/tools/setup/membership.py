@@ -38,6 +38,7 @@ from coordinator.tools.setup.folders import (
     TRUSTED,
     Machine,
     installation,
+    look_up,
     machines_of,
 )
 from coordinator.tools.setup.settings_text import cluster_in, for_machine, with_cluster
@@ -70,6 +71,7 @@ class Setup:
             if machine.name not in self._nodes():
                 self._check_free(machine.name)
         CertificateFolder(self._admin).authority()
+        yield from look_up([each for each in machines if each.name not in self._nodes()])
         for machine in machines:
             if machine.name not in members:
                 address = machine.address(PEER_PORT)

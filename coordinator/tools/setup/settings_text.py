@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import tomllib
 from typing import Any
 
@@ -38,7 +39,8 @@ def for_machine(content: bytes, before: Machine, after: Machine) -> bytes:
         if name.endswith("_address") and port.isdigit():
             if host.strip("[]").lower() == before.host:
                 new = after.address(int(port))
-            elif host in ("0.0.0.0", "[::]"):
+            elif host == "0.0.0.0" and after.families == {socket.AF_INET6}:
+                # A wildcard may be the operator's choice, so it stays unless it can't work.
                 new = f"{after.everywhere}:{port}"
         if new != value:
             content = _with(content, name, new)

@@ -63,3 +63,23 @@ def test_a_port_in_use_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     resolve_to(monkeypatch, "127.0.0.1")
     assert places(listen("name", port, socket.SOCK_STREAM)[0]) == [("127.0.0.1", port)]
     places(sockets)
+
+
+def test_a_machine_without_ipv6_takes_its_wildcard_for_that_of_ipv4(monkeypatch):
+    asked = []
+
+    class OnlyIpv4(socket.socket):
+        def __init__(self, family, *more):
+            if family == socket.AF_INET6:
+                raise OSError(errno.EAFNOSUPPORT, "Address family not supported")
+            super().__init__(family, *more)
+
+        def bind(self, address):
+            asked.append(address[0])
+            super().bind(("127.0.0.1", 0))
+
+    monkeypatch.setattr(socket, "socket", OnlyIpv4)
+    places(listen("::", 0, socket.SOCK_STREAM)[0])
+    assert asked == ["0.0.0.0"]
+    with pytest.raises(OSError):
+        listen("::1", 0, socket.SOCK_STREAM)

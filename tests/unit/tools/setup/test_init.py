@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import io
+import socket
 import stat
 import tarfile
+import tomllib
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner
@@ -15,8 +18,27 @@ from coordinator.features.backups.settings import BackupSettings
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator.tools.certs.authority import describe
+from coordinator.tools.setup.folders import Machine
+from coordinator.tools.setup.settings_text import for_machine
 from coordinator.tools.setup.systemd import read_archive, read_folder
 from coordinator_common.contexts import find_context
+
+NAMES = {
+    "four.test": ["10.0.0.1"],
+    "six.test": ["fd00::1"],
+    "both.test": ["10.0.0.1", "fd00::1"],
+    "own.test": ["127.0.1.1"],
+}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def names():
+    def resolve(host, port, real=socket.getaddrinfo, **_):
+        addresses = NAMES.get(host, [host])
+        return [real(each, port, flags=socket.AI_NUMERICHOST)[0] for each in addresses]
+
+    with patch.object(socket, "getaddrinfo", resolve):
+        yield
 
 
 def init(folder, *arguments, code=0):
@@ -64,6 +86,33 @@ def test_a_machine_gets_secure_settings_and_only_its_own_key(setup, name, host, 
     assert stat.S_IMODE(setup.stat().st_mode) == 0o700
     rejoining = load({"rejoin": True}, {}, str(own / "coordinator.toml"), sections=SECTIONS)
     assert len(rejoining.join_addresses) == 2 and address not in rejoining.join_addresses
+
+
+@pytest.mark.parametrize(
+    ("host", "at_init", "added_to_ipv4"),
+    [
+        ("10.0.0.1", "0.0.0.0", "0.0.0.0"),
+        ("fd00::1", "[::]", "[::]"),
+        ("four.test", "0.0.0.0", "0.0.0.0"),
+        ("six.test", "[::]", "[::]"),
+        ("both.test", "[::]", "0.0.0.0"),
+        ("own.test", "0.0.0.0", "0.0.0.0"),
+        ("unknown.test", "0.0.0.0", "0.0.0.0"),
+    ],
+)
+def test_listeners_fit_the_host_and_corrections_are_kept(tmp_path, host, at_init, added_to_ipv4):
+    def listeners(text):
+        values = tomllib.loads(text)
+        return {values[f"{each}_address"].rpartition(":")[0] for each in ("client", "peer", "http")}
+
+    output = init(tmp_path, host)
+    assert (f"no network address for {host}" in output) == (host in ("own.test", "unknown.test"))
+    text = (tmp_path / "n1/coordinator.toml").read_text()
+    assert listeners(text) == {at_init}
+    for model, wanted in ("0.0.0.0", added_to_ipv4), ("[::]", "[::]"):
+        copied = text.replace(at_init, model).encode()
+        added = for_machine(copied, Machine("n1", "model.test"), Machine("n2", host))
+        assert listeners(added.decode()) == {wanted}
 
 
 def test_nothing_is_overwritten(setup, tmp_path, monkeypatch):
