@@ -103,9 +103,17 @@ class EtcdClient(Background):
         count: int = found.kvs[0].version
         return count
 
+    async def status(self) -> Any:
+        return await self._status(maintenance_pb2.StatusRequest())
+
+    async def move_leader(self, member_id: int) -> None:
+        """Makes the member, which must lead, hand over to another one."""
+        move = self._stub("Maintenance/MoveLeader", maintenance_pb2.MoveLeaderResponse)
+        await move(maintenance_pb2.MoveLeaderRequest(targetID=member_id))
+
     async def leads(self) -> bool:
         """Returns whether the member is the leader."""
-        reply = await self._status(maintenance_pb2.StatusRequest())
+        reply = await self.status()
         return bool(reply.leader == reply.header.member_id)
 
     async def watch(self, key: str, count: int, seen: Seen, first: int) -> None:
