@@ -129,8 +129,8 @@ def doctor() -> None:
     """Checks the cluster, and says what to do about each problem. Works even if the cluster has no leader.
 
     The command checks that a majority of the voters is running, and that all endpoints belong to one cluster. On the
-    members, it checks reported faults, replication lag, versions, clocks, disk latency, disk space, certificates, CAs
-    and advertised addresses. It compares the settings that must be equal on all members.
+    members, it checks reported faults, replication lag, versions, clocks, disk latency, disk space, certificates, CAs,
+    resolvers and advertised addresses. It compares the settings that must be equal on all members.
 
     The command also checks quotas, session expiry, data integrity and backups. Finally, it looks for problems with the
     keys of etcd-based service registries, and with keys that other programs have written below /services/.

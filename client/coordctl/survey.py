@@ -251,6 +251,11 @@ def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examinati
         known = reports.get(each.id, Vitals())
         if each.vitals and each.vitals.complete and (each.vitals.settings or not known.settings):
             reports[each.id] = each.vitals
+    for examination in examinations:
+        # A node's report on itself has all fields, and the result of the lookups that it has just made.
+        reports |= {
+            e.id: e.vitals for e in examination.members if e.name == examination.node and e.vitals
+        }
     for status in statuses:
         brief = Vitals(version=status.version, disk_free_bytes=status.disk_free_bytes)
         reports.setdefault(status.member_id, brief)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
@@ -190,6 +190,10 @@ class Measures:
         """Returns a description of each certificate file in use. There are none without TLS."""
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which this node enforces all certificate revocations."""
+        self.lookup_fault: Callable[[], str] = str
+        """Describes recent lookups of host names that failed or were slow, if any."""
+        self.probe_lookups: Callable[[float], Awaitable[None]] | None = None
+        """Brings `lookup_fault` up to date, within the given seconds."""
         self.listens_elsewhere: Callable[[], str] = str
         """Returns the setting `peer_address` if this node can't be reached at the address that the cluster has for it.
 

@@ -626,7 +626,7 @@ class MemberNode:
         )
 
     async def examine(self, timeout_s: float) -> Examination:
-        return await examine(self, self._health.polls, timeout_s)
+        return await examine(self, self.measures, self._health.polls, timeout_s)
 
     def _figures(self) -> Figures:
         return Figures(

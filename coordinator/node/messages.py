@@ -279,6 +279,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, str] = msgspec.field(default_factory=dict)
     revocations_revision: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     listens_elsewhere: str = ""
+    lookup_fault: str = ""
     memory_limit_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
 
 

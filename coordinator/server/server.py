@@ -39,6 +39,7 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
+from coordinator.net.lookups import Lookups
 from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import FOUNDER, JOINED, OLDER
@@ -237,6 +238,12 @@ class Server:
         self._measures.listens_elsewhere = lambda: (
             settings.peer_address if self._engine.astray else ""
         )
+        lookups = Lookups(
+            lambda: (
+                each.address for each in self._engine.members if each.id != self.node.member.id
+            )
+        )
+        self._measures.lookup_fault, self._measures.probe_lookups = lookups.fault, lookups.probe
         self._measures.memory_limit_bytes = memory_limit_bytes
         self._measures.settings = agreed_settings(settings)
         self._access = AccessControl(

@@ -267,6 +267,7 @@ PACKAGES = {
         "coordinator_common.chains coordinator_common.reloading coordinator_common.x509",
     ),
     "net.naming": allow("", ""),
+    "net.lookups": allow("net.naming", "coordinator_common.names"),
     "net.dead_peers": allow("", ""),
     "net.outbound.once": allow("", "aiohttp"),
     "server.garbage_collection": allow("", ""),

@@ -90,6 +90,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     settings: dict[str, str] = field(default_factory=dict)
     revocations_revision: int = 0
     listens_elsewhere: str = ""
+    lookup_fault: str = ""
     memory_limit_bytes: int = 0
 
     @property

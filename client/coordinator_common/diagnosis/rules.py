@@ -103,6 +103,18 @@ class _Case:
         return [(each, vitals) for each, vitals in self.running if vitals.complete]
 
     @property
+    def beyond_link(self) -> list[ExaminedMember]:
+        """The members that have no connection to the examining member, but to another one, and so must be running."""
+        connected = {each.name: vitals.connected for each, vitals in self.reporting}
+        return [
+            each
+            for each in self.cluster.members
+            if each.vitals is None
+            and each.id not in connected.get(self.cluster.node, (each.id,))
+            and any(each.id in ids for ids in connected.values())
+        ]
+
+    @property
     def clocks(self) -> list[tuple[float, float, str]]:
         """For each member whose clock was measured: the clock's offset, the measurement error and the name."""
         return [
@@ -181,6 +193,11 @@ def _majority(case: _Case) -> _Found:
     shortened = [
         each.name for each in voters if each.vitals and each.vitals.trouble == "journal-lost"
     ]
+    # A member whose state is current follows a leader, even if the examining member can't reach that leader.
+    ages_s = (vitals.staleness_s for _, vitals in case.running)
+    current = any(age_s is not None and age_s < STALENESS_S_SHOWN for age_s in ages_s)
+    if current and case.beyond_link and (running < needed or not case.cluster.leader):
+        return
     if running < needed:
         yield (
             "critical",
@@ -227,7 +244,7 @@ def _members(case: _Case) -> _Found:
     # the member, is wrong for them. They are reported with the `forked-history` alarm instead.
     forked = dict(case.alarms("forked-history"))
     for each in case.cluster.members:
-        if each.vitals is None and each.name not in forked:
+        if each.vitals is None and each.name not in forked and each not in case.beyond_link:
             yield (
                 "warning",
                 each.name,
@@ -718,6 +735,13 @@ def _addresses(case: _Case) -> _Found:
                 _advice_on_unreachable(why),
             )
     yield from _stored_addresses(case)
+    yield from _links(case)
+
+
+def _links(case: _Case) -> _Found:
+    running = {
+        each.name: each for each in case.cluster.members if each.vitals or each in case.beyond_link
+    }
     starting = {each.id for each, vitals in case.reporting if vitals.uptime_s < CONNECTING_S}
     broken = {
         frozenset((each.name, other.name))
@@ -734,13 +758,36 @@ def _addresses(case: _Case) -> _Found:
         broken -= own
         others = [running[other] for other in sorted(frozenset().union(*own) - {name})]
         addresses = [each.peer_address for each in (running[name], *others)]
+        ends = {each.id for each in (running[name], *others)}
+        between = [
+            each.name
+            for each, vitals in case.reporting
+            if each.id not in ends and ends <= set(vitals.connected)
+        ]
+        cause = (
+            f" Both sides reach {_listed(between)}, so only the link between them is down."
+            if between
+            else ""
+        )
         yield (
             "warning",
             name,
-            f"{name} runs, but has no connection to {_listed([each.name for each in others])}.",
-            f"Check the firewall and the certificates at {_listed(addresses)}; the logs say why connections fail. "
+            f"{name} runs, but has no connection to {_listed([each.name for each in others])}.{cause}",
+            f"Check routes, firewalls and certificates at {_listed(addresses)}; the logs say why connections fail. "
             "`coordctl member update-address` corrects an address.",
         )
+
+
+def _resolver(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if vitals.lookup_fault:
+            yield (
+                "warning",
+                each.name,
+                f"{each.name} has trouble resolving host names: {vitals.lookup_fault}.",
+                "Check the DNS records, and each name server in its /etc/resolv.conf. A silent server delays every "
+                "lookup by 5 s: take it out, or set `options timeout:1`.",
+            )
 
 
 def _stored_addresses(case: _Case) -> _Found:
@@ -826,6 +873,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "clone": _clone,
     "backups": _backups,
     "addresses": _addresses,
+    "resolver": _resolver,
     "expiry": _expiry,
 }
 

@@ -58,11 +58,14 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         settings=measures.settings,
         revocations_revision=measures.revocations_revision(),
         listens_elsewhere=measures.listens_elsewhere(),
+        lookup_fault=measures.lookup_fault(),
         memory_limit_bytes=measures.memory_limit_bytes(),
     )
 
 
-async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examination:
+async def examine(
+    node: Node, measures: Measures, progress: MemberPolls, timeout_s: float
+) -> Examination:
     """Asks all members for their vitals; see `Node.examine`."""
     # Each member's lag is measured against the commit index from before the members are asked, so that writes that are
     # committed meanwhile don't count as lag.
@@ -78,6 +81,8 @@ async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examin
             client_address=member.client_address,
             peer_address=peer.address,
         )
+        if peer.id == node.member.id and measures.probe_lookups:
+            await measures.probe_lookups(timeout_s)
         asked_s = time.time()
         reply = await progress.ask_for_vitals(peer.id, timeout_s)
         if reply is None:

@@ -139,7 +139,7 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
 
 def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
     examined.finds(0)
-    assert examined.run("doctor").stdout == "OK: 21 of 21 checks passed\n"
+    assert examined.run("doctor").stdout == "OK: 22 of 22 checks passed\n"
     header, first, *others = map(str.split, examined.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -168,7 +168,7 @@ def test_dead_members_and_a_lost_majority(examined: ExaminedCluster) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = examined.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 19 of 21 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 20 of 22 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(examined: ExaminedCluster) -> None:
@@ -250,6 +250,35 @@ def test_a_broken_connection_between_followers(examined: ExaminedCluster) -> Non
     assert "no connection to c" in examined.finds(1, "warning addresses b")
     examined.c._started_at += 3600
     examined.finds(0)
+
+
+def test_a_broken_link_of_the_examining_member_is_not_taken_for_a_dead_member(examined):
+    examined.bus.cut |= {(1, 2), (2, 1)}
+    for found in examined.json("doctor", code=1), examined.over_http():
+        assert "warning members b" not in brief(found)
+        assert "no connection to b. Both sides reach c" in found["findings"][-1]["problem"]
+
+
+@pytest.mark.parametrize(
+    ("age_s", "status"), [(0.1, "warning"), (9, "critical"), (None, "critical")]
+)
+def test_a_leader_beyond_a_broken_link_counts_if_another_member_follows_it(age_s, status):
+    vitals = partial(rules.Vitals, format=1, uptime_s=60)
+    reports = {
+        "a": vitals(connected=(3,)),
+        "b": None,
+        "c": vitals(connected=(1, 2), staleness_s=age_s),
+    }
+    members = tuple(
+        rules.ExaminedMember(id=number, name=name, voter=True, vitals=reports[name])
+        for number, name in enumerate(reports, 1)
+    )
+    assert rules.diagnose(rules.Examination(node="a", members=members), {}).status == status
+
+
+def test_a_resolver_that_fails(examined):
+    examined.b.measures.lookup_fault = lambda: "the lookup of c.test failed"
+    assert "c.test failed" in examined.finds(1, "warning resolver b")
 
 
 def test_a_time_of_writes_that_is_stuck_in_the_future(
