@@ -147,7 +147,8 @@ def measure(network: Network, leader: int, slices: int) -> dict[tuple[int, str, 
     def terms() -> list[int]:
         return [network.run(leader, call, Zone.lead, system) for system in PORTS]
 
-    before, found = terms(), defaultdict(list)
+    before = terms()
+    found: defaultdict[tuple[int, str, str], list[float]] = defaultdict(list)
     turns = list(itertools.product(ZONES, OPERATIONS, PORTS))
     for _ in range(slices):
         for zone, operation, system in turns:
