@@ -16,6 +16,8 @@ session*, which the cluster owns and which lasts for another window, and their s
 as `guarded`. When the successor session ends, the instances are deleted. A program that registers again takes its
 instance back.
 
+The guard also acts for one zone of a service if all instances of that zone fall silent, as some callers use no other.
+
 An instance does not count as lost if its session was closed on purpose, or if another registration replaced it. The
 guard keeps only instances, never other keys of a session.
 
@@ -27,9 +29,10 @@ from __future__ import annotations
 
 import math
 import secrets
+from bisect import bisect
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 from typing import Annotated
@@ -47,7 +50,7 @@ from coordinator.catalog.instances import (
     parse_state,
     split_key,
 )
-from coordinator.catalog.writing.fitness import Fitness, fitness_of, status_of
+from coordinator.catalog.writing.fitness import BYTES_PER_WORK, Fitness, fitness_of, status_of
 from coordinator.node.sessions.policy import Inheritance, Overdue
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Keep, Range, Selector, SuccessorSession
@@ -143,6 +146,8 @@ class _Outlook:
     """
     any_served: bool = False
     """Whether any overdue instance served callers until it lost contact."""
+    zones: frozenset[str] = frozenset()
+    """The zones whose instances are all cut off from the cluster."""
 
 
 @dataclass
@@ -362,6 +367,13 @@ class Guard:
             # limit even when the overdue instances that are draining are not counted.
             drains = exceeded or rule.is_exceeded(expected - outlook.draining, of)
             yield from _choose(state, loss, drains, overdue, kept)
+        elif outlook.zones:
+            within = []
+            for session_id, id in loss.instances:
+                definition = _get(state, f"{loss.name}/{DEFINITIONS}/{id}")
+                if definition is not None and (yield from _zone_of(definition)) in outlook.zones:
+                    within.append((session_id, id))
+            yield from _choose(state, replace(loss, instances=within), False, overdue, kept)
 
     def _look_ahead(
         self, state: StateMachine, loss: _Loss, overdue: Overdue
@@ -390,6 +402,13 @@ class Guard:
                 created_ms.append(written_ms)
             yield 2 + work
         outlook.successors = weight * sum(each > first_ms for each in created_ms)
+        outlook.zones = yield from _cut_off_zones(state, loss, sample, created_ms, overdue)
+        for zone in sorted(outlook.zones - loss.service.outlook.zones):
+            log.warning(
+                "a zone loses all instances of a service; they are kept for a while",
+                service=name,
+                zone=zone,
+            )
         outlook.until_s = loss.at_s + len(sample) * OUTLOOK_S_PER_INSTANCE
         return outlook
 
@@ -430,6 +449,50 @@ class Guard:
             for name, id in session.registered:
                 if (name, id) in session.decision.kept:
                     yield session_id, name, id
+
+
+def _cut_off_zones(
+    state: StateMachine,
+    loss: _Loss,
+    sample: Sequence[KeyValue],
+    created_ms: Sequence[int],
+    overdue: Overdue,
+) -> Generator[int, None, frozenset[str]]:
+    """A job that finds the zones in which every instance of `sample` is silent, or already kept.
+
+    A deployment may kill a whole zone's programs at once, which closes their connections. So an instance counts as
+    silent only if its session has a disconnect grace, and became overdue while its connection was open.
+    `created_ms` says when the instances that are not overdue were created.
+    """
+    contacts_ms: dict[str, list[int]] = {}
+    known, others = set(loss.service.outlook.zones), []
+    for definition in sample:
+        session, silence = state.session(definition.session), overdue(definition.session)
+        if is_guards(session):
+            known.add((yield from _zone_of(definition)))
+        elif session and session.disconnect_grace_ms is not None and silence and not silence.closed:
+            if zone := (yield from _zone_of(definition)):
+                contacts_ms.setdefault(zone, []).append(silence.contact_ms)
+        else:
+            others.append(definition)
+        yield 1
+    zones, created_ms = set[str](), sorted(created_ms)
+    for zone, silent in contacts_ms.items():
+        # A deployment may start the replacements in other zones.
+        replaced = len(created_ms) - bisect(created_ms, min(silent))
+        enough = len(silent) >= loss.rule.instances_min
+        if zone in known or (enough and loss.rule.is_exceeded(len(silent) - replaced, len(silent))):
+            zones.add(zone)
+    while zones and others:
+        zones.discard((yield from _zone_of(others.pop())))
+    return frozenset(zones)
+
+
+def _zone_of(definition: KeyValue) -> Generator[int, None, str]:
+    """A job that returns the zone of an instance; empty if it has none."""
+    zone = (parse_object(definition.value) or {}).get("zone")
+    yield 1 + len(definition.value) // BYTES_PER_WORK
+    return zone if isinstance(zone, str) else ""
 
 
 def _choose(

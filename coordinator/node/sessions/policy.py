@@ -28,6 +28,11 @@ class Silence(NamedTuple):
     """When the session became overdue: when its stream broke, or half of its TTL had passed without a keep-alive."""
     ttl_ms: int
 
+    @property
+    def closed(self) -> bool:
+        """Whether the session became overdue because its stream broke."""
+        return self.contact_ms == self.overdue_ms
+
 
 Overdue = Callable[[int], Silence | None]
 """A function that returns the `Silence` of a session that is expiring or likely to expire soon; else None."""

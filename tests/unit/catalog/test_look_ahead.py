@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Iterable
 
 import pytest
+from structlog.testing import capture_logs
 
 from coordinator.catalog.instances import parse_state
 from coordinator.catalog.writing import guard
@@ -19,6 +20,7 @@ from coordinator.state.commands import (
     Put,
     Range,
     Selector,
+    SessionClose,
     SessionOpen,
     Txn,
     UseVersion,
@@ -47,15 +49,24 @@ class Fleet:
         for node in bus.nodes:
             node._sessions._expirer._endings._policy = Guard(Limits(), Timing())
 
-    async def start(self, ids: Iterable[str], state="passing", check=None, every_s=TTL_S / 3):
+    async def start(
+        self,
+        ids: Iterable[str],
+        state="passing",
+        check=None,
+        every_s=TTL_S / 3,
+        zone=None,
+        grace_ms=1000,
+    ):
         """Starts programs, whose keep-alives are spread evenly."""
         ids = list(ids)
         for id in ids:
             session = self.sessions[id] = next(self.ids)
-            await self.node.propose(SessionOpen(session, 3000, 1000), soon())
+            await self.node.propose(SessionOpen(session, 3000, grace_ms), soon())
             definition = {
                 "address": "10.0.0.1",
                 "port": 80,
+                "zone": zone,
                 "checks": {"c": check} if check else {},
             }
             puts = self.put(f"instances/{id}", definition, id), self.put(f"state/{id}", state, id)
@@ -247,3 +258,47 @@ async def test_checks_that_all_fail_just_before_are_the_same_fault(fleet, earlie
     await asyncio.sleep(earlier_s)
     await fleet.cut(TEN, closed=True)
     assert await fleet.guarded() == kept
+
+
+async def two_zones(fleet: Fleet, size: int = 4, **options) -> None:
+    await fleet.start(TEN[:size], zone="a", **options)
+    await fleet.start(TEN[size:], zone="b", **options)
+    await asyncio.sleep(TTL_S)
+
+
+async def test_a_silent_zone_is_kept_for_one_window(fleet: Fleet) -> None:
+    await two_zones(fleet)
+    with capture_logs() as lines:
+        await fleet.cut(TEN[:5], closed=False)
+        assert await fleet.guarded() == TEN[:4]
+    assert [line["zone"] for line in lines if "zone" in line] == ["a"]
+    assert not await fleet.guarded(31) and list(fleet.states()) == TEN[5:]
+
+
+@pytest.mark.parametrize("unfit", TEN[:4])
+async def test_a_silent_zone_keeps_only_those_that_served(fleet: Fleet, unfit: str) -> None:
+    await two_zones(fleet)
+    await fleet.node.propose(Write(fleet.put(f"state/{unfit}", "starting", unfit)), soon())
+    await fleet.cut(TEN[:4], closed=False)
+    assert await fleet.guarded() == [id for id in TEN[:4] if id != unfit]
+
+
+@pytest.mark.parametrize(("size", "lost"), [(3, 3), (5, 4)])
+async def test_a_small_zone_or_a_part_of_a_zone_is_not_kept(fleet: Fleet, size, lost) -> None:
+    await two_zones(fleet, size)
+    await fleet.cut(TEN[:lost], closed=False)
+    assert not await fleet.guarded()
+
+
+@pytest.mark.parametrize("how", ["stop", "kill", "kill without grace", "drain", "replace", "move"])
+async def test_a_deployment_of_a_whole_zone_keeps_nothing(fleet: Fleet, how: str) -> None:
+    await two_zones(fleet, grace_ms=None if how == "kill without grace" else 1000)
+    for id in TEN[:4]:
+        await fleet.cut([id], closed=how.startswith("kill"))
+        if how == "stop":
+            await fleet.node.propose(SessionClose(fleet.sessions[id]), soon())
+        elif how == "drain":
+            await fleet.node.propose(Write(fleet.put(f"state/{id}", "draining", id)), soon())
+        elif how in ("replace", "move"):
+            await fleet.start([f"new-{id}"], zone="a" if how == "replace" else "b")
+    assert not await fleet.guarded() and fleet.states().keys().isdisjoint(TEN[:4])
