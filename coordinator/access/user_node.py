@@ -45,12 +45,14 @@ from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
-from coordinator.node.interface import Alarm, MemberStatus, State, UncheckedNode
+from coordinator.node.interface import Alarm, AnswerProbe, MemberStatus, State, UncheckedNode
 from coordinator.node.messages import (
     ONLY_LOOK,
     ChannelQuestion,
     ChannelReport,
     Figures,
+    ProbeQuestion,
+    ProbeReport,
     Renewal,
     Vitals,
 )
@@ -618,6 +620,16 @@ class UserNode:
 
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         return await self._node.progress(timeout_s)
+
+    async def probe_through(
+        self, member: int, question: ProbeQuestion, timeout_s: float
+    ) -> ProbeReport | None:
+        self.require_root()
+        return await self._node.probe_through(member, question, timeout_s)
+
+    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
+        self.require_root()
+        self._node.answer_probes_with(answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._node.figures(timeout_s)

@@ -21,6 +21,7 @@ from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.checks import transactions
 from coordinator.checks.aliases import Aliases, mirror
+from coordinator.checks.indirect import IndirectProbes, ProbesForOthers
 from coordinator.checks.lost_hosts import LostHosts
 from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.scheduled_check import TOLERANCE_S, ScheduledCheck, result_to_write
@@ -89,6 +90,10 @@ class CheckRunner:
         self._loop = asyncio.get_running_loop()
         networks = AllowedNetworks(own.checks_allowed_networks)
         self._prober = Prober(Resolver(networks), own.check_body_bytes_max)
+        self._indirect = IndirectProbes(node, self._prober, self._warn)
+        self._for_others = ProbesForOthers(
+            node, catalog, self._prober, max(1, own.checks_concurrent_max // 4)
+        )
         self._assignment = SlotAssignment(
             node, settings.timing.checks_session_ttl_ms, self._slots_changed
         )
@@ -124,6 +129,7 @@ class CheckRunner:
         background.task("checks: follow the catalog", self._subscribe)
         background.task("checks: schedule", self._follow)
         background.task("checks: hold slots", self._assignment.run)
+        background.task("checks: probe for other members", self._for_others.run)
 
     @property
     def slots(self) -> frozenset[int]:
@@ -361,6 +367,13 @@ class CheckRunner:
 
     async def _run(self, scheduled: ScheduledCheck) -> None:
         began = self._loop.time()
+
+        def probed(failed: bool) -> None:
+            scheduled.unresponsive = failed and self._loop.time() >= began + UNRESPONSIVE_S
+            # Waiting for other members takes no place.
+            self._concurrency.done(scheduled)
+            self._begin_runs()
+
         if scheduled.due is not None and began > scheduled.due + WAIT_WARNING_S:
             self._warn("health checks wait for checks_concurrent_max", service=scheduled.service)
         failure = self._exceeded_limit(scheduled) or scheduled.error or None
@@ -368,7 +381,7 @@ class CheckRunner:
             if failure is None and scheduled.alias is not None:
                 failure = mirror(self._node.state, self._catalog, scheduled, scheduled.alias)
             elif failure is None and scheduled.check is not None:
-                failure = await self._prober.probe(scheduled.check)
+                failure = await self._indirect.probe(scheduled, scheduled.check, began, probed)
         except NotRun as error:
             self._warn("a health check could not be run; others may be affected", reason=str(error))
             self._plan_next(scheduled, began)
@@ -379,7 +392,6 @@ class CheckRunner:
         try:
             if not scheduled.dropped and self._assignment.confirmed():
                 failed = outcome_of(failure).status == "critical"
-                scheduled.unresponsive = failed and self._loop.time() >= began + UNRESPONSIVE_S
                 due = failed and scheduled.is_overdue(began)
                 if not (due and await self._remove(scheduled, scheduled.revision)):
                     await self._write_result(scheduled, failure)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 from collections.abc import Mapping
 from typing import Any
@@ -43,16 +44,20 @@ class ScheduledCheck:
         "dropped",
         "due",
         "error",
+        "first_revision",
         "had_result",
         "id",
         "name",
         "pace",
+        "reached_by",
         "removable_from",
         "revision",
         "running",
+        "searches",
         "service",
         "settled",
         "startup",
+        "unreached",
         "unresponsive",
     )
 
@@ -64,6 +69,8 @@ class ScheduledCheck:
         self.basis = _basis(instance, name)
         self.revision = instance.mod_revision
         """The revision of the instance's last registration."""
+        self.first_revision = instance.mod_revision
+        """The revision of the registration from which `check` was read."""
         self.check: Check | None = None
         self.error = ""
         """Why the definition is invalid, or an empty string if it is valid."""
@@ -92,7 +99,13 @@ class ScheduledCheck:
         self.began = 0.0
         """When the last run began."""
         self.unresponsive = False
-        """Whether the last run failed, and took long to do so."""
+        """Whether this node's last probe failed, and took long to do so."""
+        self.unreached = False
+        """Whether this node's last probe got no answer."""
+        self.reached_by: str | None = None
+        """The name of the member that got an answer instead."""
+        self.searches = 0
+        """Counts the searches for such a member, so that the members take turns; see `indirect.py`."""
         self.settled = False
         """Whether the check copies a machine's health and its stored result is `passing`; see `SETTLED_FACTOR`."""
         self.critical_since: float | None = None
@@ -160,6 +173,11 @@ class ScheduledCheck:
         """Returns whether the check had been critical for too long at a given time."""
         removal = self.removal_due()
         return removal is not None and removal <= at + TOLERANCE_S
+
+    def failure_decides(self, began: float) -> bool:
+        """Returns whether a failure of the run that began then would change the status, or remove the instance."""
+        changes = copy.copy(self.counter).observe(passed=False) != self.counter.status
+        return (changes and not self.startup.planned) or self.is_overdue(began)
 
     def plan_first(self, now: float, latest: float, known: bool) -> None:
         """Schedules the first run at a random time within the check's interval.

@@ -112,7 +112,9 @@ class ConcurrencyLimit(Generic[T]):
         return None
 
     def done(self, item: T) -> None:
-        """Records that an item has finished running."""
+        """Records that an item has finished running. A second call has no effect."""
+        if item not in self._running:
+            return
         service, unresponsive = self._running.pop(item)
         for places in self._places[unresponsive]:
             places.count(service, -1)

@@ -28,7 +28,8 @@ class CheckSettings(Section):
     checks_concurrent_max: int = limit(
         256,
         "Maximum number of health checks that one node runs at the same time; further checks wait. Each running "
-        "check takes a file descriptor, or two while it tries a second IP address of its target.",
+        "check takes a file descriptor, or two while it tries a second IP address of its target. A quarter "
+        "as many may run in addition, for members that can't reach a target.",
         descriptors=True,
     )
     check_body_bytes_max: int = limit(

@@ -20,6 +20,8 @@ from coordinator.node.messages import (
     ChannelQuestion,
     ChannelReport,
     Figures,
+    ProbeQuestion,
+    ProbeReport,
     Renewal,
     SubscriberQuestion,
     SubscriberReport,
@@ -39,6 +41,7 @@ from coordinator.state.znodes.reads import Znodes
 from coordinator_common.diagnosis.facts import Examination
 
 ValueT = TypeVar("ValueT")
+AnswerProbe = Callable[[ProbeQuestion], Awaitable[ProbeReport | None]]
 
 EXAMINE_S = 1.0
 """How long `Node.examine` waits for the members to report their health."""
@@ -519,6 +522,16 @@ class Node(Protocol):
 
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         """Returns the applied index of every member that replies in time, by id."""
+        ...
+
+    async def probe_through(
+        self, member: int, question: ProbeQuestion, timeout_s: float
+    ) -> ProbeReport | None:
+        """Asks a member to run a health check. Returns None unless it reports in time that the target answered."""
+        ...
+
+    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
+        """Sets the function that answers `probe_through` on this member, and cancels the calls of the previous one."""
         ...
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:

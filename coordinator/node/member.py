@@ -36,7 +36,7 @@ from coordinator.node.health.load import Load
 from coordinator.node.health.monitor import HealthMonitor
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.interface import Alarm, MemberStatus
+from coordinator.node.interface import Alarm, AnswerProbe, MemberStatus
 from coordinator.node.messages import (
     OLDER,
     AdministrationReply,
@@ -49,6 +49,8 @@ from coordinator.node.messages import (
     Figures,
     Finalize,
     Forward,
+    ProbeQuestion,
+    ProbeReport,
     Progress,
     ProgressQuestion,
     Published,
@@ -600,6 +602,14 @@ class MemberNode:
 
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         return await self._health.polls.ask(timeout_s)
+
+    async def probe_through(
+        self, member: int, question: ProbeQuestion, timeout_s: float
+    ) -> ProbeReport | None:
+        return await self._health.polls.ask_for_probe(member, question, timeout_s)
+
+    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
+        self._health.polls.answer_probes_with(answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._health.polls.ask_for_figures(timeout_s)

@@ -174,6 +174,23 @@ class SubscriberReport(msgspec.Struct, frozen=True, array_like=True):
     """Whether some subscribers are left out."""
 
 
+class ProbeQuestion(msgspec.Struct, frozen=True, array_like=True):
+    """Asks a member to run a health check once, if it knows the instance's definition of `revision` or a later one."""
+
+    service: str
+    id: str
+    check: str
+    revision: int
+
+
+class ProbeReport(msgspec.Struct, frozen=True, array_like=True):
+    """Replies to a `ProbeQuestion` if the check's target has answered."""
+
+    note: str | None
+    """Why the check failed or warned; None if it passed."""
+    warned: bool
+
+
 class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Asks a member for its applied index, and for further facts that the fields select."""
 
@@ -188,6 +205,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """If set, asks for a `SubscriberReport`, too. Members of earlier releases ignore it, and reply without a report."""
     ages: bool = False
     """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
+    probe: ProbeQuestion | None = None
+    """If set, asks for a `ProbeReport`, too. Members of earlier releases ignore it, and reply without a report."""
 
 
 Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
@@ -338,6 +357,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     ages: AgeReport | None = None
     origin: str = ""
     """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
+    probe: ProbeReport | None = None
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -2,7 +2,7 @@
 
 Every reply (`Progress`) contains the member's applied index and versions. A question can also ask for the member's
 *figures* (statistics for operators), its *vitals* (facts about its health), its periods of overload, or its
-*subscribers* (the clients that watch a service of the service catalog).
+*subscribers* (the clients that watch a service of the service catalog), or ask it to run a health check.
 """
 
 from __future__ import annotations
@@ -18,10 +18,12 @@ from msgspec.structs import replace
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
 from coordinator.node.health.load_reports import with_load
-from coordinator.node.interface import Node
+from coordinator.node.interface import AnswerProbe, Node
 from coordinator.node.messages import (
     MESSAGES_VERSION,
     Figures,
+    ProbeQuestion,
+    ProbeReport,
     Progress,
     ProgressQuestion,
     SubscriberQuestion,
@@ -35,6 +37,8 @@ PROGRESS_TIMEOUT_S = 0.25
 """How long a request for the list of members waits for the members to report their applied indices."""
 REPORTS_MAX = 256
 """The maximum number of subscriber reports that are being made for other members. Further questions get no reply."""
+PROBES_MAX = 4096
+"""The maximum number of probes for other members that run or wait. Further questions get a reply without a report."""
 _PLAIN = ProgressQuestion(0)
 
 
@@ -78,6 +82,8 @@ class MemberPolls:
         self.report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]] | None = None
         """The function that reports which clients of this member watch a service; None until the server sets it."""
         self._reporting: set[asyncio.Task[None]] = set()
+        self._answer_probe: AnswerProbe | None = None
+        self._probing: set[asyncio.Task[None]] = set()
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
         """Returns the applied index of this member, and of all others that reply in time."""
@@ -122,6 +128,20 @@ class MemberPolls:
         replies = zip(members, await asyncio.gather(*map(ask, members)), strict=True)
         return {member: reply.subscribers for member, reply in replies if reply is not None}
 
+    async def ask_for_probe(
+        self, member: int, wanted: ProbeQuestion, timeout_s: float
+    ) -> ProbeReport | None:
+        """See `Node.probe_through`."""
+        self._number += 1
+        reply = await self._ask_one(member, ProgressQuestion(self._number, probe=wanted), timeout_s)
+        return None if reply is None else reply.probe
+
+    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
+        """See `Node.answer_probes_with`."""
+        self._answer_probe = answer
+        for task in self._probing:
+            task.cancel()
+
     async def _ask_one(
         self, member: int, question: ProgressQuestion, timeout_s: float
     ) -> Progress | None:
@@ -163,7 +183,15 @@ class MemberPolls:
             progress = await self._with_subscribers(message, wanted)
             self._consensus.send(member, encode_message(progress))
 
-        if message.subscribers is None:
+        async def probe(answer: AnswerProbe, wanted: ProbeQuestion) -> None:
+            report = await answer(wanted)
+            self._consensus.send(member, encode_message(replace(self.own(message), probe=report)))
+
+        if message.probe and self._answer_probe and len(self._probing) < PROBES_MAX:
+            task = self._loop.create_task(probe(self._answer_probe, message.probe))
+            self._probing.add(task)
+            task.add_done_callback(self._probing.discard)
+        elif message.subscribers is None:
             self._consensus.send(member, encode_message(self.own(message)))
         elif len(self._reporting) < REPORTS_MAX:
             task = self._loop.create_task(reply(message.subscribers))

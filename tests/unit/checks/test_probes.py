@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.checks.probes import NOTE_SIZE_MAX, NotRun, Prober, one_line
+from coordinator.checks.probes import NOTE_SIZE_MAX, Forbidden, NotRun, Prober, Unreached, one_line
 from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
@@ -52,6 +52,9 @@ async def test_a_silent_target_times_out(kind: str) -> None:
     async with prober() as made, target(silent=True) as aim:
         wrong = await probe(made, aim.port, kind=kind, timeout_ms=50)
         assert wrong == "no answer within 0.05 s" and aim.asked == 1
+        assert isinstance(wrong, Unreached)
+        await aim.shut()
+        assert isinstance(await probe(made, aim.port, kind=kind), Unreached)
 
 
 async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,7 +79,9 @@ async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch
 async def test_only_allowed_networks_are_connected_to(kind: str) -> None:
     async with prober(("10.0.0.0/8",)) as made, target() as aim:
         wrong = await probe(made, aim.port, kind=kind)
-        assert wrong is not None and "outside of the networks" in wrong and aim.asked == 0
+        assert (
+            isinstance(wrong, Forbidden) and "outside of the networks" in wrong and aim.asked == 0
+        )
 
 
 @pytest.mark.parametrize("kind", ["tcp", "http"])
