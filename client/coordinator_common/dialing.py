@@ -95,22 +95,6 @@ async def connect_async(
                 return connected
 
 
-async def connect_address(address: Address) -> socket.socket:
-    """Returns a socket that is connected to one address, without a timeout. Raises OSError.
-
-    This replaces `sock_connect`, which in uvloop queues behind lookups even for an IP address.
-    """
-    attempt = _begin(address)
-    try:
-        await _writable([attempt], None)
-        if code := attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-            raise OSError(code, os.strerror(code))
-    except BaseException:
-        attempt.close()
-        raise
-    return attempt
-
-
 def _begin(address: Address) -> socket.socket:
     """Begins to connect. The socket becomes writable when the attempt ends."""
     attempt = socket.socket(address.family, socket.SOCK_STREAM)
@@ -126,7 +110,7 @@ def _begin(address: Address) -> socket.socket:
     return attempt
 
 
-async def _writable(attempts: list[socket.socket], wait_s: float | None) -> list[socket.socket]:
+async def _writable(attempts: list[socket.socket], wait_s: float) -> list[socket.socket]:
     """Returns the attempts that have ended, as soon as there is one, or after `wait_s`."""
     import asyncio
 
@@ -141,8 +125,7 @@ async def _writable(attempts: list[socket.socket], wait_s: float | None) -> list
         for attempt in attempts:
             loop.add_writer(attempt.fileno(), note, attempt)
             stack.callback(loop.remove_writer, attempt.fileno())
-        if wait_s is not None:
-            stack.callback(loop.call_later(wait_s, woken.set).cancel)
+        stack.callback(loop.call_later(wait_s, woken.set).cancel)
         await woken.wait()
     return [attempt for attempt in attempts if attempt in ended]
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Literal, overload
+
+from coordinator_common.names import NAMES
 
 if TYPE_CHECKING:
     import grpc
@@ -51,3 +54,50 @@ def open_channel(
     if credentials is None:
         return api.insecure_channel(target, direct, **named)
     return api.secure_channel(target, credentials, direct, **named)
+
+
+def resolved(endpoint: str, options: Options) -> tuple[str, Options]:
+    """Looks up `host:port`, and returns the target and the options of a channel to its present addresses; blocks.
+
+    grpcio's own lookup would count against a call's timeout, and its result would be lost with the channel.
+    """
+    with contextlib.suppress(OSError):
+        NAMES.resolve(_host(endpoint), 0)
+    return _pinned(endpoint, options)
+
+
+def open_resolved(
+    endpoint: str, credentials: grpc.ChannelCredentials | None, options: Options = ()
+) -> grpc.Channel:
+    """Returns a channel to the `resolved` endpoint, for brief use."""
+    target, options = resolved(endpoint, options)
+    return open_channel(target, credentials, options)
+
+
+async def open_resolved_async(
+    endpoint: str, credentials: grpc.ChannelCredentials | None
+) -> grpc.aio.Channel:
+    """Does what `open_resolved` does, for asyncio."""
+    with contextlib.suppress(OSError):
+        await NAMES.resolve_async(_host(endpoint), 0)
+    target, options = _pinned(endpoint, ())
+    return open_channel(target, credentials, options, aio=True)
+
+
+def _host(endpoint: str) -> str:
+    return endpoint.rpartition(":")[0].strip("[]")
+
+
+def _pinned(endpoint: str, options: Options) -> tuple[str, Options]:
+    """Returns a target with a name's known addresses. Other endpoints, and their errors, are left to grpcio."""
+    hosts = sorted(each.host for each in NAMES.known(_host(endpoint), 0) if not each.scope)
+    port, given = endpoint.rpartition(":")[2], dict(options)
+    if not hosts or not port.isdigit():
+        return endpoint, tuple(given.items())
+    # The server's certificate is checked against the authority.
+    given.setdefault("grpc.default_authority", given.get("grpc.ssl_target_name_override", endpoint))
+    if not any(":" in host for host in hosts):
+        return "ipv4:" + ",".join(f"{host}:{port}" for host in hosts), tuple(given.items())
+    # A target has only one family. grpcio reaches mapped addresses on machines without IPv6 too.
+    listed = (f"[{'' if ':' in host else '::ffff:'}{host}]:{port}" for host in hosts)
+    return f"ipv6:{','.join(listed)}", tuple(given.items())

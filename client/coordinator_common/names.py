@@ -2,11 +2,14 @@
 
 Every use of a name asks the resolver, so a changed address is followed at once. Each lookup has its own thread, and
 goes on when its callers give up. While the resolver is slow or fails, the last good addresses serve (RFC 8767).
+
+A running node must not let uvloop look up names: its `sock_connect` queues behind them, even with an IP address.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import itertools
 import os
 import socket
@@ -30,6 +33,7 @@ LOOKUPS_MAX = 32
 NAMES_MAX = 16_384
 """How many names one `Names` remembers. It forgets the one that was used least recently."""
 NO_THREAD = "can't start a thread"
+UNANSWERED = "the lookup timed out"
 
 _NO_SUCH_NAME = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
 
@@ -54,6 +58,13 @@ class Address(NamedTuple):
             return self.host, self.port, 0, self.scope
         return self.host, self.port
 
+    @property
+    def loopback(self) -> bool:
+        """Whether the address leads to this machine's loopback interface. 0.0.0.0 does so too."""
+        ip = ipaddress.ip_address(self.host.partition("%")[0])
+        plain = getattr(ip, "ipv4_mapped", None) or ip
+        return plain.is_loopback or plain.is_unspecified
+
     def __str__(self) -> str:
         host = f"[{self.host}]" if self.family == socket.AF_INET6 else self.host
         return f"{host}:{self.port}"
@@ -76,7 +87,9 @@ def literal(host: str, port: int) -> Address | None:
     try:
         if "%" in host:
             return look_up(host, port, socket.AI_NUMERICHOST)[0]
-        return Address(family, socket.inet_ntop(family, socket.inet_pton(family, host)), port)
+        # `socket.inet_pton` is unusable here, because importing pysyncobj replaces it.
+        ipaddress.ip_address(host)
+        return Address(family, host, port)
     except (OSError, ValueError):
         return None
 
@@ -119,7 +132,7 @@ class _Name:
     def result(self, port: int) -> list[Address]:
         if found := self.addresses:
             return [each._replace(port=port) for each in found]
-        raise NoAddress(self.code or socket.EAI_AGAIN, self.failure or "the lookup timed out")
+        raise NoAddress(self.code or socket.EAI_AGAIN, self.failure or UNANSWERED)
 
     def ask(self) -> None:
         """Asks the resolver; blocks."""

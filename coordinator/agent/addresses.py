@@ -9,6 +9,7 @@ from coordinator.agent import address_templates, interfaces
 from coordinator.catalog.instances import pack_address
 from coordinator.errors import ConfigError, NotYet
 from coordinator.net.naming import is_wildcard, split_address
+from coordinator_common.names import NAMES
 
 CONSUL_PORT = 8500
 
@@ -70,14 +71,16 @@ def announced(settings: Sequence[str], nodes: Sequence[tuple[str, int]]) -> str:
 
 def towards(nodes: Sequence[tuple[str, int]]) -> str:
     """Returns the address from which this host reaches the nodes. Raises NotYet."""
+    for host, _ in nodes:
+        NAMES.prefetch(host)
     for host, port in nodes:
         try:
-            family, _, _, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            address = NAMES.resolve(host, port)[0]
+            with socket.socket(address.family, socket.SOCK_DGRAM) as probe:
                 # Connecting a UDP socket only selects a route; no packet is sent.
-                probe.connect(place)
+                probe.connect(address.sockaddr)
                 return str(probe.getsockname()[0])
-        except (OSError, UnicodeError):
+        except OSError:
             continue
     raise NotYet(
         "there is no route to a node, so the host's address is unknown: set advertise_addr"

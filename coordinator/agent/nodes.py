@@ -28,6 +28,7 @@ from coordinator.gateways.consul.errors import (
     ConsulError,
 )
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
+from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.once import send_once
 from coordinator.plugins.interface import STALE
 from coordinator_common.tls import CurrentContext, Tls
@@ -213,7 +214,7 @@ class Nodes:
         self._stranded: set[_Attempt] = set()
         """Those of them that move to the current node as soon as it gives an up-to-date reply."""
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
+            connector=connector(self._urls, limit=0, keepalive_timeout=IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_S),
             headers={NO_HOLD: "yes"},

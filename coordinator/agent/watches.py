@@ -20,6 +20,7 @@ from coordinator.gateways.consul.calls import WAIT_S_DEFAULT
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import SECOND, Duration
 from coordinator.gateways.consul.errors import ConsulError
+from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.once import send_once
 from coordinator.net.outbound.tls import client_context
 
@@ -177,7 +178,7 @@ async def _post(handler: HttpHandler, content: bytes, index: str) -> str:
     try:
         async with (
             aiohttp.ClientSession(
-                timeout=timeout, headers=headers, middlewares=(send_once,)
+                connector=connector(), timeout=timeout, headers=headers, middlewares=(send_once,)
             ) as session,
             session.request(handler.method, handler.path, data=content, ssl=context) as response,
         ):

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import os
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
+from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Undecided, Unreachable
 from coordinator_common.check_definitions import LOOPBACK_HOSTS, Target
+from coordinator_common.dialing import NEXT_ADDRESS_S
 
-NEXT_ADDRESS_S = 0.3
-"""If an address has not answered after this time, the next one is tried in parallel (Happy Eyeballs, RFC 8305)."""
 ATTEMPTS_MAX = 2
 """How many addresses are tried at the same time. Each attempt takes a file descriptor."""
 
@@ -24,13 +22,17 @@ class NotRun(Exception):
 
 
 class Dialer:
-    """Makes the connections of one run of a check, which ends when the event loop's clock reaches `ends_at`."""
+    """Makes the connections of one run of a check, which ends when the event loop's clock reaches `ends_at`.
+
+    Lookups postpone that end. Together, they may take as long as the run itself.
+    """
 
     def __init__(self, resolver: Resolver, ends_at: float, *, loopback: bool) -> None:
         self.ends_at = ends_at
         self.request_was_sent = False
         """Whether a server may have received an HTTP request, which can have side effects."""
         self._resolver = resolver
+        self._lookup_s = ends_at - asyncio.get_running_loop().time()
         self._loopback = loopback
         self._attempts: dict[asyncio.Task[Any], Address] = {}
         self._committed: asyncio.Task[Any] | None = None
@@ -45,15 +47,10 @@ class Dialer:
         a failure message. Such a failure becomes the result only after all attempts that started earlier have ended.
         This method raises Unreachable, TimeoutError or NotRun.
         """
+        addresses = await self._addresses(host, port)
         try:
             async with asyncio.timeout_at(self.ends_at):
-                return await self._race(await self._addresses(host, port), attempt)
-        except TimeoutError:
-            if self._resolver.is_queued(host, port):
-                raise NotRun(
-                    "the host name could not be looked up: too many other look-ups are under way"
-                ) from None
-            raise
+                return await self._race(addresses, attempt)
         finally:
             losers, self._attempts = self._attempts, {}
             for task in losers:
@@ -67,15 +64,28 @@ class Dialer:
             if task is not self._committed:
                 task.cancel()
 
+    async def _resolve(self, host: str, port: int) -> list[Address]:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        try:
+            found = await self._resolver.resolve(host, port, self._lookup_s)
+        except Undecided as error:
+            # A server that redirects to ever new names must not keep its check from failing.
+            raise (Unreachable if self._answered else NotRun)(str(error)) from None
+        took_s = min(loop.time() - began, self._lookup_s)
+        self._lookup_s -= took_s
+        self.ends_at += took_s
+        return found
+
     async def _addresses(self, host: str, port: int) -> list[Address]:
         sender = []
         if self._answered and not self._answered.loopback:
             # If a remote server redirects to a loopback address, connect to that server's own address instead. Its
             # redirect must not lead the check to this node's loopback.
-            sender = [dataclasses.replace(self._answered, port=port)]
+            sender = [self._answered._replace(port=port)]
             if host in LOOPBACK_HOSTS:
                 return sender
-        found = await self._resolver.resolve(host, port)
+        found = await self._resolve(host, port)
         allowed = [address for address in found if not address.loopback]
         if self._loopback:
             return (allowed or sender) if sender else found

@@ -59,13 +59,10 @@ class Prober:
 
     async def probe(self, check: Check) -> str | None:
         """Runs a check once, within its timeout; returns why it failed, or None if it passed. Raises NotRun."""
-        loop = asyncio.get_running_loop()
-        ends_at = loop.time() + check.timeout_s
+        ends_at = asyncio.get_running_loop().time() + check.timeout_s
         try:
             failure = await self._probe(check, ends_at)
         except TimeoutError:
-            if loop.time() > ends_at + LATE_S:
-                raise NotRun("this node hung") from None
             failure = Unreached(f"no answer within {check.timeout_s:g} s")
         except BadAnswer as error:
             failure = str(error)
@@ -83,17 +80,25 @@ class Prober:
     async def _probe(self, check: Check, ends_at: float) -> str | None:
         if (target := check.target) is None:
             return None
-        new_dialer = partial(Dialer, self._resolver, ends_at, loopback=check.loopback)
-        dialer = new_dialer()
+        new_dialer = partial(Dialer, self._resolver, loopback=check.loopback)
+        dialer = new_dialer(ends_at)
         try:
-            return await self._probe_target(check, target, dialer)
+            return await self._probe_awake(check, target, dialer)
         except Unreachable:
             if target.tls and target.server_name in LOOPBACK_HOSTS and not dialer.request_was_sent:
                 # The expected server name, such as localhost, stands for the target's own machine. So try again, and
                 # accept a certificate that was issued for that machine's address.
                 by_address = replace(target, server_name="")
                 with suppress(Unreachable):
-                    return await self._probe_target(check, by_address, new_dialer())
+                    return await self._probe_awake(check, by_address, new_dialer(dialer.ends_at))
+            raise
+
+    async def _probe_awake(self, check: Check, target: Target, dialer: Dialer) -> str | None:
+        try:
+            return await self._probe_target(check, target, dialer)
+        except TimeoutError:
+            if asyncio.get_running_loop().time() > dialer.ends_at + LATE_S:
+                raise NotRun("this node hung") from None
             raise
 
     async def _probe_target(self, check: Check, target: Target, dialer: Dialer) -> str | None:
@@ -110,8 +115,7 @@ class Prober:
         return None
 
     async def close(self) -> None:
-        """Closes all connections and cancels pending DNS look-ups."""
-        self._resolver.close()
+        """Closes all connections."""
         await self._http.close()
 
 

@@ -14,13 +14,14 @@ import asyncio
 import contextlib
 import enum
 import errno
-import socket
 from collections.abc import Callable
 from typing import Protocol
 
 from coordinator.consensus.connection import Connection, ConnectionOwner
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import split_address
+from coordinator_common.dialing import connect_async
+from coordinator_common.names import NAMES
 
 REDIAL_MS_MIN = 50
 REDIAL_MS_MAX = 500
@@ -75,6 +76,8 @@ class Dialer:
         return self._task
 
     async def _run(self) -> None:
+        # A member that does not dial now needs the address when its peer fails, perhaps together with a name server.
+        NAMES.prefetch(split_address(self._peer.address)[0])
         pause_ms = 0
         while True:
             if await self._wait_for_break(pause_ms) if self._dials else await self._wait_for_turn():
@@ -161,19 +164,9 @@ class Dialer:
         self, make: Callable[[], asyncio.Protocol]
     ) -> tuple[Dialed, asyncio.Transport | None]:
         host, port = split_address(self._peer.address)
-        refusals = 0
         try:
-            async with asyncio.timeout(self._owner.settings.hello_timeout_ms / 1_000):
-                found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-                for *_, address in found:
-                    try:
-                        transport, _ = await self._loop.create_connection(
-                            make, str(address[0]), port
-                        )
-                        return Dialed.CONNECTED, transport
-                    except OSError as error:
-                        refusals += error.errno == errno.ECONNREFUSED
-        except (OSError, TimeoutError):
-            return Dialed.FAILED, None
-        refused = 0 < refusals == len(found)
-        return Dialed.REFUSED if refused else Dialed.FAILED, None
+            made = await connect_async(host, port, self._owner.settings.hello_timeout_ms / 1_000)
+            transport, _ = await self._loop.create_connection(make, sock=made)
+        except OSError as error:
+            return Dialed.REFUSED if error.errno == errno.ECONNREFUSED else Dialed.FAILED, None
+        return Dialed.CONNECTED, transport

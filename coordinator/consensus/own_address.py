@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
+import errno
 import logging
 import secrets
 import socket
@@ -19,9 +19,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from coordinator.consensus.settings import EngineSettings, split_address
+from coordinator_common.dialing import connect_async
+from coordinator_common.names import NAMES, literal
 
 PROBE_S = 2.0
-"""How long a probe may take."""
+"""How long a probe may take to connect, and then to arrive."""
 PAUSE_S = 3.0
 """How long the member waits after a probe that has failed."""
 MARK_SIZE_BYTES = 2
@@ -75,39 +77,32 @@ class OwnAddress:
         self.astray = False
 
     async def _leads_here(self, address: str, bound: Sequence[Any], alone: bool) -> bool:
-        loop = asyncio.get_running_loop()
         host, port = split_address(address)
         # Some networks don't let a machine reach its own external address. So a probe that gets no answer counts as a
         # success if the operator has configured this address as the advertised one.
         unanswered = address == self._settings.advertised_address
         try:
-            async with asyncio.timeout(PROBE_S):
-                found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-                if any(_is_bound(each[0], each[4], bound) for each in found):
-                    return True
-                if not alone:
-                    self._mark = secrets.token_bytes(MARK_SIZE_BYTES)
-                    self._arrived.clear()
-                    transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
-                    transport.write(self._mark)
-                    transport.close()
-                    unanswered = False
+            found = await NAMES.resolve_async(host, port)
+            if any(_is_bound(each.family, each.sockaddr, bound) for each in found):
+                return True
+            if not alone:
+                self._mark = secrets.token_bytes(MARK_SIZE_BYTES)
+                self._arrived.clear()
+                with await connect_async(host, port, PROBE_S) as probe:
+                    probe.send(self._mark)
+                unanswered = False
+                async with asyncio.timeout(PROBE_S):
                     return await self._arrived.wait()
-        except ConnectionRefusedError:
-            return False
-        except (OSError, UnicodeError):  # This includes TimeoutError.
-            pass
+        except OSError as error:  # This includes TimeoutError.
+            if error.errno == errno.ECONNREFUSED:
+                return False
         return unanswered
 
 
 def _may_be_stale(address: str, bound: Sequence[Any]) -> bool:
     """Returns whether an outdated DNS answer could explain why an address does not lead to the listening sockets."""
     host, port = split_address(address)
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return any(each[1] == port for each in bound)
-    return False
+    return not literal(host, port) and any(each[1] == port for each in bound)
 
 
 def _is_bound(family: int, address: Any, bound: Sequence[Any]) -> bool:

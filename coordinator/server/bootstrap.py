@@ -25,7 +25,7 @@ from coordinator.settings.core import Member, Settings, cluster_text
 from coordinator.settings.fields import addresses, parse_address
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
-from coordinator_common.grpc_channel import open_channel
+from coordinator_common.grpc_channel import open_resolved_async
 from coordinator_common.mixed_clusters import mixed_clusters
 
 # Only a node that joins needs grpcio, which takes 9 MiB. So the functions for joining import it themselves.
@@ -232,7 +232,7 @@ async def _check_one_cluster(addresses: tuple[str, ...], encrypted: Secured | No
 
     async def served(address: str) -> int:
         credentials = encrypted.credentials if encrypted else None
-        async with open_channel(address, credentials, aio=True) as channel:
+        async with await open_resolved_async(address, credentials) as channel:
             stub: Any = ClusterStub(channel)
             try:
                 status = await stub.Status(cluster_pb2.StatusRequest(), timeout=STATUS_TIMEOUT_S)
@@ -257,8 +257,8 @@ async def _ask(
 
     from coordinator_common.tls import explain
 
-    async with open_channel(
-        address, encrypted.credentials if encrypted else None, aio=True
+    async with await open_resolved_async(
+        address, encrypted.credentials if encrypted else None
     ) as channel:
         call: Any = channel.unary_unary(
             "/coordinator.v1.Cluster/Join",

@@ -13,7 +13,7 @@ from coordinator.net.naming import split_address
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
 from coordinator_common.contexts import find_target
-from coordinator_common.grpc_channel import open_channel
+from coordinator_common.grpc_channel import open_resolved
 from coordinator_common.mixed_clusters import mixed_clusters
 from coordinator_common.tls import explain, secured
 
@@ -76,7 +76,7 @@ class Endpoints:
     def _call(self, address: str, method: str, request: object, timeout_s: float) -> Any:
         tls = self._tls
         credentials, options = (tls.credentials, tls.options) if tls else (None, ())
-        with open_channel(address, credentials, options) as channel:
+        with open_resolved(address, credentials, options) as channel:
             return getattr(cluster_pb2_grpc.ClusterStub(channel), method)(request, timeout_s)
 
 

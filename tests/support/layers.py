@@ -269,6 +269,7 @@ PACKAGES = {
     "net.naming": allow("", ""),
     "net.lookups": allow("net.naming", "coordinator_common.names"),
     "net.dead_peers": allow("", ""),
+    "net.outbound.connector": allow("", "aiohttp yarl"),
     "net.outbound.once": allow("", "aiohttp"),
     "server.garbage_collection": allow("", ""),
     "net.listening": allow("", ""),

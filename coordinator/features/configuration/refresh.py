@@ -161,7 +161,6 @@ class Refresher:
 
     def register(self, background: Background) -> None:
         """Registers the tasks. Every node follows the changes, as it may be the next leader."""
-        background.on_stop(self._resolver.close)
         background.task("refresh: follow the configuration", self._follow)
         background.task("refresh: send", self._send, leader_only=True)
 

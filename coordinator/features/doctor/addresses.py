@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 from collections.abc import Mapping
 
 from coordinator.net.naming import split_address
-from coordinator.net.outbound.resolver import AllowedNetworks, Resolver, Unreachable
+from coordinator_common.dialing import connect_async
+from coordinator_common.names import NoAddress
 
 CONNECT_S = 2.0
 KEPT_S = 2.0
@@ -19,7 +18,6 @@ class AddressProbes:
     """Opens a connection to each address, and closes it without sending anything."""
 
     def __init__(self) -> None:
-        self._resolver = Resolver(AllowedNetworks(()))
         self._loop = asyncio.get_running_loop()
         self._probes: dict[str, asyncio.Task[str]] = {}
 
@@ -41,25 +39,21 @@ class AddressProbes:
 
     async def _failure(self, address: str) -> str:
         """Returns why an address can't be reached, or an empty string if it can be reached."""
-        why = ""
         try:
+            host, port = split_address(address)
             async with asyncio.timeout(CONNECT_S):
-                for each in await self._resolver.resolve(*split_address(address)):
-                    try:
-                        with socket.socket(each.family) as connection:
-                            connection.setblocking(False)
-                            await self._loop.sock_connect(connection, each.sockaddr)
-                        return ""
-                    except OSError as error:
-                        why = os.strerror(error.errno) if error.errno else str(error)
+                (await connect_async(host, port, 2 * CONNECT_S)).close()
         except TimeoutError:
             return f"no connection within {CONNECT_S:g} s"
-        except (Unreachable, ValueError) as error:
+        except NoAddress:
+            return f"there is no address for {host}"
+        except OSError as error:
+            return str(error.strerror)
+        except ValueError as error:
             return str(error)
-        return why
+        return ""
 
     def stop(self) -> None:
         """Ends the probes in progress."""
         for probe in self._probes.values():
             probe.cancel()
-        self._resolver.close()

@@ -18,7 +18,6 @@ def setup(host: Host) -> None:
     """Registers the endpoints, tasks and metrics."""
     networks = host.settings.of(WebhookSettings).webhook_networks
     resolver, metrics = Resolver(WebhookNetworks(networks), "webhooks"), WebhookMetrics()
-    host.on_stop(resolver.close)
     host.metrics(metrics)
     manager = WebhookManager(host, resolver)
     host.shared(JsonApi).add(WebhookApi(manager).endpoints())

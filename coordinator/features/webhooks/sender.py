@@ -14,11 +14,12 @@ import time
 from collections.abc import Callable, Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from types import SimpleNamespace
 
 import aiohttp
 from yarl import URL
 
-from coordinator.checks.dialer import describe
+from coordinator.checks.dialer import ATTEMPTS_MAX, Dialer, NotRun
 from coordinator.checks.http_probe import explain
 from coordinator.checks.probes import one_line
 from coordinator.features.webhooks.definitions import Sent
@@ -119,8 +120,10 @@ class Sender:
         if self._session is None:
             trace = aiohttp.TraceConfig()
             trace.on_request_headers_sent.append(self._note_reached)
+            trace.on_connection_create_end.append(_commit)
+            trace.on_connection_reuseconn.append(_commit)
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=1, keepalive_timeout=KEEP_ALIVE_S),
+                connector=aiohttp.TCPConnector(limit=ATTEMPTS_MAX, keepalive_timeout=KEEP_ALIVE_S),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=None),
                 headers={
@@ -150,27 +153,20 @@ class Sender:
         `id` must stay the same if the request is repeated.
         """
         self._reached = False
+        ends_at = asyncio.get_running_loop().time() + self._timeout_s
+        dialer, target = Dialer(self._resolver, ends_at, loopback=True), self._target
         try:
-            async with asyncio.timeout(self._timeout_s):
-                return await self._send(id, body)
+            return await dialer.dial(
+                target.host, target.port, lambda at: self._post(dialer, at, id, body)
+            )
         except TimeoutError:
             raise NotDelivered(
                 f"no answer within {round(self._timeout_s, 2):g} s", timed_out=self._reached
             ) from None
-        except Unreachable as error:
-            raise NotDelivered(one_line(str(error))) from None
+        except (Unreachable, NotRun) as error:
+            raise NotDelivered(one_line(str(error)), dropped=self._reached) from None
 
-    async def _send(self, id: str, body: bytes) -> int:
-        failure = ""
-        for address in await self._resolver.resolve(self._target.host, self._target.port):
-            try:
-                return await self._post(address, id, body)
-            except OSError as error:
-                # Another address of the host may work.
-                failure = f"{address}: {describe(error)}"
-        raise NotDelivered(one_line(failure), dropped=self._reached)
-
-    async def _post(self, address: Address, id: str, body: bytes) -> int:
+    async def _post(self, dialer: Dialer, address: Address, id: str, body: bytes) -> int:
         """Posts to one address, and returns the 2xx status.
 
         Raises NotDelivered, or OSError if there was no connection.
@@ -187,6 +183,7 @@ class Sender:
                     "webhook-signature": sign(self._key, id, now, body),
                 },
                 allow_redirects=False,
+                trace_request_ctx={"dialer": dialer},
                 ssl=await client_context() if target.tls else True,
                 server_hostname=target.host if target.tls else None,
             ) as response:
@@ -203,6 +200,11 @@ class Sender:
         """Closes the connection."""
         if self._session is not None:
             await self._session.close()
+
+
+async def _commit(_: object, trace: SimpleNamespace, __: object) -> None:
+    """Called once a request has a connection, so that no other address gets the request too."""
+    trace.trace_request_ctx["dialer"].commit()
 
 
 async def _skip(response: aiohttp.ClientResponse) -> None:

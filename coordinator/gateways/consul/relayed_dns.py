@@ -51,7 +51,6 @@ class RelayedDns:
         self._info = ServerInfo(own.dns_udp_size_bytes_max)
         self._zones = host.shared(Zones)
         self._hosts = HostLookup(own.dns_forward_ms / 1000, own.dns_forwards_max)
-        host.on_stop(self._hosts.close)
         self.routes = (Route("PUT", protocol.DNS, self.answer),)
 
     async def answer(self, call: Call) -> web.Response:

@@ -31,11 +31,7 @@ class HostLookup:
 
     async def _find(self, host: str) -> list[bytes]:
         try:
-            async with asyncio.timeout(self._timeout_s):
-                return [pack_address(each.host) for each in await self._resolver.resolve(host, 0)]
-        except (Unreachable, TimeoutError):
+            found = await self._resolver.resolve(host, 0, self._timeout_s)
+        except Unreachable:
             return []
-
-    def close(self) -> None:
-        """Cancels all look-ups."""
-        self._resolver.close()
+        return [pack_address(each.host) for each in found]

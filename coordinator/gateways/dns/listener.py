@@ -62,8 +62,6 @@ class Listener:
             task.cancel()
         if left:
             await asyncio.wait(left)
-        if self._hosts is not None:
-            self._hosts.close()
 
     # --- datagrams ----------------------------------------------------------------------------------
 

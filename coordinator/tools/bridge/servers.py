@@ -13,6 +13,7 @@ import aiohttp
 from yarl import URL
 
 from coordinator.catalog.interface import PARTIAL_VIEW
+from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.tls import client_context
 from coordinator.tools.bridge.registry import MALFORMED, Hiding, Mixed, Refused, Unavailable
 from coordinator.tools.cluster_identity import Identity, mismatched_pair, mixed
@@ -58,7 +59,7 @@ class Servers:
     def __init__(self, servers: Sequence[Server], tls: CurrentContext | None) -> None:
         # aiohttp may send a request twice. That is safe: all requests are idempotent, and the bridge never assumes that
         # a failed request was not sent.
-        self._session = aiohttp.ClientSession()
+        self._session = aiohttp.ClientSession(connector=connector(each.url for each in servers))
         self._servers = servers
         self._tls = tls
         self._current = 0

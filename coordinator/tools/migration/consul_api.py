@@ -15,6 +15,7 @@ import msgspec
 from coordinator.catalog.interface import CLUSTER_ID
 from coordinator.tools.cluster_identity import Identity, consul_identity, mismatched_pair, mixed
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
+from coordinator_common.dialing import connect
 
 CALL_S = 60.0
 IDENTIFY_S = 5.0
@@ -147,6 +148,12 @@ class Api:
             else http.client.HTTPSConnection(endpoint, timeout=timeout_s, context=self._tls)
         )
         try:
+            connection.sock = connect(connection.host, connection.port, timeout_s)
+            connection.sock.settimeout(timeout_s)
+            if self._tls is not None:
+                connection.sock = self._tls.wrap_socket(
+                    connection.sock, server_hostname=connection.host
+                )
             connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": self._token})
             response = connection.getresponse()
             return response, response.read()

@@ -6,15 +6,19 @@ import contextlib
 import json
 import logging
 import math
+import random
+import socket
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
-from kazoo.handlers.threading import KazooTimeoutError
+from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
 
 from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Op
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
+from coordinator_common.dialing import connect
+from coordinator_common.names import NAMES, literal
 from coordinator_common.tls import Tls
 
 CALL_S = 30.0
@@ -181,6 +185,32 @@ def login_refused(name: str, auth: Sequence[tuple[str, str]]) -> StoreError:
     return StoreError(f"{name} {_NO_IMPORT if importing else 'refuses the name or the password'}")
 
 
+class RacingHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
+    """Gives kazoo an address of a host that answers. kazoo itself spends its whole timeout on a silent address."""
+
+    def create_connection(self, address: tuple[str, int], timeout: float, **options: Any) -> Any:
+        """Returns a connected socket. Raises OSError."""
+        found = NAMES.resolve(*address)
+        chosen = found[0].sockaddr
+        if len(found) > 1:
+            # kazoo's TLS can't take over a socket. The random order lets a retry get past a server without a quorum.
+            with connect(*address, timeout, rank=lambda _: random.random()) as winner:
+                chosen = winner.getpeername()
+        host = socket.getnameinfo(chosen, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0]
+        return super().create_connection(address=(host, address[1]), timeout=timeout, **options)
+
+
+def _hosts_to_try(client: Any) -> list[tuple[str, str, int]]:
+    """Replaces the step in which kazoo looks up all hosts, one after another, before it connects to any."""
+    hosts = [(host.strip(), port) for host, port in random.sample(client.hosts, len(client.hosts))]
+    for host, _ in hosts:
+        NAMES.prefetch(host)
+    # kazoo asks again after a pause, by which time more names are known.
+    return [
+        (host, host, port) for host, port in hosts if literal(host, port) or NAMES.known(host, port)
+    ]
+
+
 @contextlib.contextmanager
 def connected(
     name: str, endpoints: Sequence[str], tls: Tls | None, auth: Sequence[tuple[str, str]]
@@ -192,11 +222,13 @@ def connected(
     client = KazooClient(
         ",".join(endpoints),
         SESSION_S,
+        handler=RacingHandler(),
         use_ssl=tls is not None,
         ca=files.ca_file,
         certfile=files.cert_file,
         keyfile=files.key_file,
     )
+    client._connection._expand_client_hosts = lambda: _hosts_to_try(client)
     try:
         try:
             client.start(CALL_S)

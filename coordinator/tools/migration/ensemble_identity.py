@@ -11,13 +11,12 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.protocol.connection import AUTH_XID
 from kazoo.protocol.serialization import Auth, Connect
 
 from coordinator.net.naming import split_address
 from coordinator.tools.cluster_identity import mixed
-from coordinator.tools.migration.ensemble import login_refused
+from coordinator.tools.migration.ensemble import RacingHandler, login_refused
 from coordinator.tools.migration.systems import StoreError
 from coordinator_common.tls import Tls
 
@@ -51,7 +50,7 @@ class Servers(NamedTuple):
         files = self.tls or Tls()
         id, password = (session.session_id, session.passwd) if session else (0, bytes(16))
         try:
-            with SequentialThreadingHandler().create_connection(
+            with RacingHandler().create_connection(
                 address=split_address(endpoint),
                 timeout=CALL_S,
                 use_ssl=self.tls is not None,

@@ -20,7 +20,7 @@ from coordinator.gateways.etcd.pb import (
 )
 from coordinator.tools.cluster_identity import mixed
 from coordinator.tools.migration.systems import Interrupted, Refused, Space, StoreError
-from coordinator_common.grpc_channel import open_channel
+from coordinator_common.grpc_channel import Options, open_channel, resolved
 from coordinator_common.tls import Secured, explain
 
 CALL_S = 10.0
@@ -62,9 +62,11 @@ class Store:
     ) -> None:
         """`name` is used in messages. `encryption` is None without TLS. `login` is a user name and password."""
         self.name = name
-        options = (("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),)
-        credentials = encryption.credentials if encryption else None
-        self._channels = [open_channel(each, credentials, options) for each in endpoints]
+        self._credentials = encryption.credentials if encryption else None
+        self._targets: dict[str, tuple[str, Options]] = {}
+        """The addresses of each endpoint. They are looked up again after a failure."""
+        self._channels: dict[tuple[str, Options], grpc.Channel] = {}
+        self._closed = False
         self._login = login
         self._token: tuple[tuple[str, str], ...] | None = None if login else ()
         """The gRPC metadata that carries the token; None if the next call must log in first."""
@@ -80,12 +82,24 @@ class Store:
 
     def close(self) -> None:
         """Closes all connections, which ends the calls of other threads."""
-        for channel in self._channels:
+        self._closed = True
+        for channel in list(self._channels.values()):
             channel.close()
+
+    def _channel(self) -> grpc.Channel:
+        endpoint = self._endpoints[self._at]
+        if (target := self._targets.get(endpoint)) is None:
+            options = (("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),)
+            target = self._targets[endpoint] = resolved(endpoint, options)
+        if target not in self._channels:
+            self._channels.setdefault(target, open_channel(target[0], self._credentials, target[1]))
+            if self._closed:
+                self.close()
+        return self._channels[target]
 
     def _stub(self, kind: str, method: str, request: type[Any]) -> Any:
         name = request.__name__.removesuffix("Request") + "Response"
-        return getattr(self._channels[self._at], kind)(
+        return getattr(self._channel(), kind)(
             f"/etcdserverpb.{method}",
             request_serializer=request.SerializeToString,
             response_deserializer=getattr(sys.modules[request.__module__], name).FromString,
@@ -152,6 +166,7 @@ class Store:
 
     def _recover(self, method: str, error: Any, deadline: float) -> None:
         """Prepares another attempt at a call that has failed, or raises StoreError."""
+        self._targets.clear()
         code, why = error.code(), explain(error.details() or error.code().name)
         if code is grpc.StatusCode.OUT_OF_RANGE and "compacted" in why:
             raise Compacted(f"{self.name} has compacted the revision that was being read")
@@ -165,7 +180,7 @@ class Store:
             raise (TooLarge if large else Refused)(f"{self.name} refuses {method}: {why}")
         if time.monotonic() > deadline:
             raise StoreError(f"{self.name} does not answer {method}: {why}")
-        self._at = (self._at + 1) % len(self._channels)
+        self._at = (self._at + 1) % len(self._endpoints)
         time.sleep(RETRY_S)
 
     def _check(self, header: mvcc_pb2.ResponseHeader) -> None:

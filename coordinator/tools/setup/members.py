@@ -18,7 +18,7 @@ from coordinator.settings.core import Member, Settings
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
 from coordinator_common.diagnosis.troubles import ABSENT
-from coordinator_common.grpc_channel import open_channel
+from coordinator_common.grpc_channel import open_resolved
 from coordinator_common.mixed_clusters import mixed_clusters
 from coordinator_common.tls import Tls, secured
 
@@ -211,14 +211,14 @@ class Members:
             if is_wildcard(host):
                 address = f"127.0.0.1:{port}"  # A listener at [::] accepts IPv4 too.
         if not settings.tls_cert_file:
-            return open_channel(address, None)
+            return open_resolved(address, None)
         authorities = (
             settings.tls_join_ca_file or settings.tls_client_ca_file or settings.peer_tls_ca_file
         )
         name = _host_in(Path(settings.tls_cert_file)) if own else None
         shown = self._client.tls_cert_file, self._client.tls_key_file
         tls = secured(Tls(authorities or None, *shown, name))
-        return open_channel(address, tls.credentials, tls.options)
+        return open_resolved(address, tls.credentials, tls.options)
 
 
 def takes_part(status: cluster_pb2.StatusResponse | None) -> bool:

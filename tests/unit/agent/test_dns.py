@@ -16,6 +16,7 @@ from coordinator.agent import serving
 from coordinator.agent.recursors import addresses_in
 from coordinator.net.outbound import resolver
 from coordinator.state.commands import DeleteUser
+from coordinator_common import names
 from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import machine_user
 from tests.unit.gateways.dns.test_forwarding import Resolver
@@ -92,14 +93,14 @@ def recursor(packet):
 
 
 async def test_the_recursors_resolve_host_names_before_the_node_does(consul, agent, monkeypatch):
-    real = resolver.look_up
+    real = names.look_up
 
     def look_up(host, port, flags=0):
         if flags or not host.endswith(".example"):
             return real(host, port, flags)
         return [resolver.Address(socket.AF_INET, "10.0.0.6", port)]
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     server = await Resolver(recursor).start()
     agent.write("dns", recursors=[f"127.0.0.1:{server.address[1]}"])
     await register(consul, "db", "db.example")

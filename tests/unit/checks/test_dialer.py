@@ -5,18 +5,24 @@ import asyncio
 import pytest
 
 from coordinator.checks import dialer
-from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import (
     Address,
     AllowedNetworks,
     Resolver,
     Unreachable,
-    look_up,
 )
+from coordinator_common.names import look_up
 from tests.support.loopback import need_addresses
 from tests.support.waiting import idle, until
 from tests.unit.checks.test_http_probe import Web, answer
 from tests.unit.checks.test_probes import probe, prober
+
+
+def repeat_addresses(monkeypatch, times):
+    async def resolve(_, host, port, timeout_s):
+        return look_up(host, port) * times
+
+    monkeypatch.setattr(Resolver, "resolve", resolve)
 
 
 def redirect(url):
@@ -39,7 +45,7 @@ async def test_silent_addresses_do_not_hide_one_that_answers(monkeypatch, kind):
             silent.remove(connection)
 
     monkeypatch.setattr(dialer, "NEXT_ADDRESS_S", 0.02)
-    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 6)
+    repeat_addresses(monkeypatch, 6)
     monkeypatch.setattr(loop, "sock_connect", connect_the_sixth)
     async with prober() as made, Web(answer()).serving() as port:
         assert await probe(made, port, kind=kind, timeout_ms=10_000) is None
@@ -48,7 +54,7 @@ async def test_silent_addresses_do_not_hide_one_that_answers(monkeypatch, kind):
 
 async def test_a_slow_server_gets_the_request_at_one_address_only(monkeypatch):
     monkeypatch.setattr(dialer, "NEXT_ADDRESS_S", 0.02)
-    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 3)
+    repeat_addresses(monkeypatch, 3)
     web = Web(b"")
     async with prober() as made, web.serving() as port:
         assert "no answer" in await probe(made, port, kind="http", method="POST", timeout_ms=300)
@@ -114,12 +120,12 @@ async def test_a_failure_waits_for_an_older_attempt(monkeypatch, first, second, 
         return outcome
 
     monkeypatch.setattr(dialer, "NEXT_ADDRESS_S", 0.02)
-    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 3)
+    repeat_addresses(monkeypatch, 3)
     assert await new_dialer().dial("127.0.0.1", 1, attempt) == wanted
 
 
 async def test_a_slow_https_handshake_keeps_its_address(monkeypatch):
-    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 2)
+    repeat_addresses(monkeypatch, 2)
     web = Web(b"")
     async with prober() as made, web.serving() as port:
         fields = {"url": f"https://127.0.0.1:{port}/", "server_name": "web.example"}

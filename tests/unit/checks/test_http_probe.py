@@ -14,10 +14,10 @@ import pytest
 from coordinator.checks.http_probe import DRAINED_BYTES_MAX, Warned
 from coordinator.checks.probes import Prober
 from coordinator.checks.response_head import HEAD_BYTES_MAX
-from coordinator.net.outbound import resolver
-from coordinator.net.outbound.resolver import AllowedNetworks, Resolver, look_up
+from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator_common.check_definitions import parse_check
+from coordinator_common.names import look_up
 from tests.support.ports import NOWHERE
 from tests.unit.checks.stage import target
 
@@ -95,7 +95,9 @@ async def test_the_request_follows_the_definition() -> None:
 
 
 async def test_the_host_name_is_sent_but_not_resolved_again(monkeypatch) -> None:
-    monkeypatch.setattr(resolver, "look_up", lambda host, port, flags: look_up("127.0.0.1", port))
+    monkeypatch.setattr(
+        "coordinator_common.names.look_up", lambda host, port: look_up("127.0.0.1", port)
+    )
     web = Web(answer())
     async with web.serving() as port:
         assert await run(port, url=f"http://nobody.invalid:{port}/") is None

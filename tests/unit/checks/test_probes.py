@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from coordinator.checks.probes import NOTE_SIZE_MAX, Forbidden, NotRun, Prober, Unreached, one_line
-from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator_common.check_definitions import parse_check
@@ -59,15 +58,12 @@ async def test_a_silent_target_times_out(kind: str) -> None:
 
 async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
     need_addresses("127.0.0.2")
-    real = resolver.look_up
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if flags:
-            return real(host, port, flags)
+    def look_up(host: str, port: int) -> list[Address]:
         places = [(socket.AF_INET, "127.0.0.2"), (socket.AF_INET, "127.0.0.1")]
         return [Address(family, host, port) for family, host in places]
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     async with prober() as made, target() as aim:
         assert await probe(made, aim.port, kind="tcp", host="two.example") is None
         await aim.shut()
@@ -112,19 +108,15 @@ async def test_a_timeout_while_the_node_hung_is_no_failure() -> None:
 async def test_a_name_that_was_not_looked_up_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = threading.Event()
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if flags:
-            raise OSError
+    def look_up(host: str, port: int) -> list[Address]:
         answer.wait(10)
-        return []
+        raise socket.gaierror(socket.EAI_AGAIN, "no name server answers")
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
-    monkeypatch.setattr(resolver, "LOOKUPS_MAX", 1)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.LOOKUPS_MAX", 1)
     async with prober() as made:
-        # The check whose lookup is slow fails. Checks that merely wait behind that lookup do not fail.
-        assert await probe(made, 80, kind="tcp", host="slow.example", timeout_ms=20) == (
-            "no answer within 0.02 s"
-        )
+        with pytest.raises(NotRun, match="the lookup timed out"):
+            await probe(made, 80, kind="tcp", host="slow.example", timeout_ms=20)
         with pytest.raises(NotRun, match="too many other look-ups"):
             await probe(made, 80, kind="tcp", host="fast.example", timeout_ms=20)
         answer.set()

@@ -69,13 +69,13 @@ async def test_a_host_name_gets_time_to_lead_to_the_member(
     own, other = free_peers(2)
     answers = [None, None, None, split_address(own.address)]
 
-    async def resolve(*_, **__):
+    def resolve(*_, **__):
         if (address := answers.pop(0)) is None:
             raise socket.gaierror(socket.EAI_NONAME, "the name is not known yet")
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address)]
 
     monkeypatch.setattr(own_address, "STALE_NAME_S", stale_name_s)
-    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
     probe = own_address.OwnAddress(make_settings((own, other), 1))
     named = own.address.replace("127.0.0.1", "localhost")
     await probe.check(named, [split_address(own.address)], alone=False)

@@ -106,7 +106,6 @@ class Runner(Supervisor):
 
     def __init__(self, host: Host, resolver: Resolver, metrics: WebhookMetrics) -> None:
         super().__init__(host.node)
-        self.on_stop(resolver.close)
         self.webhooks = WebhookRunner(host, resolver, metrics)
         self.webhooks.register(self)
 

@@ -14,7 +14,6 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from coordinator.features.webhooks.sender import NotDelivered, Sender, sign
-from coordinator.net.outbound import resolver as resolver_module
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
 from coordinator_common.webhook_keys import parse_url
@@ -36,7 +35,6 @@ async def open_sender(
         yield sender
     finally:
         await sender.close()
-        resolver.close()
 
 
 def test_signatures_are_those_of_standard_webhooks() -> None:
@@ -105,13 +103,11 @@ async def test_the_address_that_was_checked_is_the_one_connected_to(
     need_addresses(*answers)
     lookups = []
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if flags:
-            raise socket.gaierror("no address")
+    def look_up(host: str, port: int) -> list[Address]:
         lookups.append(host)
         return [Address(socket.AF_INET, address, port) for address in answers]
 
-    monkeypatch.setattr(resolver_module, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     async with (
         open_target("127.0.0.2", target.port) as forbidden,
         open_sender(f"http://shop.test:{target.port}/", ("127.0.0.1/32",)) as sender,

@@ -12,7 +12,6 @@ import pytest
 from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.zone import Zone
-from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, texts
 from tests.unit.gateways.dns.test_listener import serving, tcp, udp
@@ -29,14 +28,14 @@ def slow(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Resolves the names in KNOWN. One further name is only found after the event is set."""
     answer = threading.Event()
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if host == "slow.example" and not flags:
+    def look_up(host: str, port: int) -> list[Address]:
+        if host == "slow.example":
             answer.wait(10)
-        if flags or host not in KNOWN:
+        if host not in KNOWN:
             raise OSError("no such host")
         return [Address(family, address, port) for family, address in KNOWN[host]]
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     return answer
 
 
@@ -62,7 +61,6 @@ async def test_a_slow_name_delays_no_other(slow: threading.Event) -> None:
     ]
     assert await HostLookup(5, 0).find(["one.example"]) == []
     slow.set()
-    hosts.close()
 
 
 @pytest.mark.parametrize(("count", "limited"), [(1, True), (3, False)])

@@ -8,7 +8,6 @@ import threading
 
 import pytest
 
-from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver, Unreachable
 
 
@@ -56,12 +55,10 @@ async def test_addresses_outside_of_the_networks_are_refused(
         Address(socket.AF_INET, "1.1.1.1", 80),
     )
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if flags:
-            raise OSError
+    def look_up(host: str, port: int) -> list[Address]:
         return [outside, inside]
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     assert await allowed.resolve("both.example", 80) == [inside]
 
 
@@ -70,17 +67,14 @@ async def test_a_slow_name_is_looked_up_once_and_delays_no_other(
 ) -> None:
     answer = threading.Event()
     asked: list[str] = []
-    real = resolver.look_up
 
-    def look_up(host: str, port: int, flags: int = 0) -> list[Address]:
-        if flags:
-            return real(host, port, flags)
+    def look_up(host: str, port: int) -> list[Address]:
         asked.append(host)
         if host == "slow.example":
             answer.wait(10)
         return [Address(socket.AF_INET, "10.0.0.1", port)]
 
-    monkeypatch.setattr(resolver, "look_up", look_up)
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
     found = Resolver(AllowedNetworks(()))
     slow = [asyncio.create_task(found.resolve("slow.example", 80)) for _ in range(100)]
     assert await found.resolve("fast.example", 80)
