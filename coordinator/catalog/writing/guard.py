@@ -29,8 +29,7 @@ from __future__ import annotations
 
 import math
 import secrets
-from bisect import bisect
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -402,7 +401,7 @@ class Guard:
                 created_ms.append(written_ms)
             yield 2 + work
         outlook.successors = weight * sum(each > first_ms for each in created_ms)
-        outlook.zones = yield from _cut_off_zones(state, loss, sample, created_ms, overdue)
+        outlook.zones = yield from _cut_off_zones(state, loss, sample, overdue)
         for zone in sorted(outlook.zones - loss.service.outlook.zones):
             log.warning(
                 "a zone loses all instances of a service; they are kept for a while",
@@ -452,19 +451,14 @@ class Guard:
 
 
 def _cut_off_zones(
-    state: StateMachine,
-    loss: _Loss,
-    sample: Sequence[KeyValue],
-    created_ms: Sequence[int],
-    overdue: Overdue,
+    state: StateMachine, loss: _Loss, sample: Sequence[KeyValue], overdue: Overdue
 ) -> Generator[int, None, frozenset[str]]:
     """A job that finds the zones in which every instance of `sample` is silent, or already kept.
 
     A deployment may kill a whole zone's programs at once, which closes their connections. So an instance counts as
     silent only if its session has a disconnect grace, and became overdue while its connection was open.
-    `created_ms` says when the instances that are not overdue were created.
     """
-    contacts_ms: dict[str, list[int]] = {}
+    rule, silent = loss.rule, Counter[str]()
     known, others = set(loss.service.outlook.zones), []
     for definition in sample:
         session, silence = state.session(definition.session), overdue(definition.session)
@@ -472,17 +466,15 @@ def _cut_off_zones(
             known.add((yield from _zone_of(definition)))
         elif session and session.disconnect_grace_ms is not None and silence and not silence.closed:
             if zone := (yield from _zone_of(definition)):
-                contacts_ms.setdefault(zone, []).append(silence.contact_ms)
+                silent[zone] += 1
         else:
             others.append(definition)
         yield 1
-    zones, created_ms = set[str](), sorted(created_ms)
-    for zone, silent in contacts_ms.items():
-        # A deployment may start the replacements in other zones.
-        replaced = len(created_ms) - bisect(created_ms, min(silent))
-        enough = len(silent) >= loss.rule.instances_min
-        if zone in known or (enough and loss.rule.is_exceeded(len(silent) - replaced, len(silent))):
-            zones.add(zone)
+    zones = {
+        zone
+        for zone, count in silent.items()
+        if (zone in known or count >= rule.instances_min) and rule.is_exceeded(count, count)
+    }
     while zones and others:
         zones.discard((yield from _zone_of(others.pop())))
     return frozenset(zones)

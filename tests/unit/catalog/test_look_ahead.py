@@ -263,13 +263,15 @@ async def test_checks_that_all_fail_just_before_are_the_same_fault(fleet, earlie
 async def two_zones(fleet: Fleet, size: int = 4, **options) -> None:
     await fleet.start(TEN[:size], zone="a", **options)
     await fleet.start(TEN[size:], zone="b", **options)
-    await asyncio.sleep(TTL_S)
 
 
-async def test_a_silent_zone_is_kept_for_one_window(fleet: Fleet) -> None:
+@pytest.mark.parametrize("with_leader", [False, True])
+async def test_a_silent_zone_is_kept_for_one_window(fleet: Fleet, with_leader: bool) -> None:
     await two_zones(fleet)
     with capture_logs() as lines:
         await fleet.cut(TEN[:5], closed=False)
+        if with_leader:
+            fleet.bus.elect(2)
         assert await fleet.guarded() == TEN[:4]
     assert [line["zone"] for line in lines if "zone" in line] == ["a"]
     assert not await fleet.guarded(31) and list(fleet.states()) == TEN[5:]
@@ -294,7 +296,7 @@ async def test_a_small_zone_or_a_part_of_a_zone_is_not_kept(fleet: Fleet, size, 
 async def test_a_deployment_of_a_whole_zone_keeps_nothing(fleet: Fleet, how: str) -> None:
     await two_zones(fleet, grace_ms=None if how == "kill without grace" else 1000)
     for id in TEN[:4]:
-        await fleet.cut([id], closed=how.startswith("kill"))
+        await fleet.cut([id], closed=how not in ("drain", "replace"))
         if how == "stop":
             await fleet.node.propose(SessionClose(fleet.sessions[id]), soon())
         elif how == "drain":

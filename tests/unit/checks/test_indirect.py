@@ -112,7 +112,7 @@ async def test_all_members_are_asked_before_a_removal(monkeypatch):
 
 
 @faults
-@pytest.mark.parametrize("failures", [1, 2])
+@pytest.mark.parametrize("failures", [1, pytest.param(2, marks=pytest.mark.full)])
 @pytest.mark.parametrize("others", ["agree", "none", "hang", "busy", "forbid", "decline"])
 async def test_a_crash_is_noticed_at_most_one_timeout_later(fault, failures, others):
     async with network("a" if others == "none" else "abc") as net:
