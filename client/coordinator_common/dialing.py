@@ -23,10 +23,12 @@ ADDRESSES_MAX = 16
 """How many addresses of a host are tried."""
 LATE_ANSWER_S = 0.05
 """How often a race looks for the answer of a lookup that is still under way."""
+_WEIGHTS = {errno.ECONNREFUSED: -1, errno.EADDRNOTAVAIL: -2, errno.EAFNOSUPPORT: -2}
+"""A race reports its weightiest error. The lightest ones only mean that this machine lacks IPv6."""
 
 
 class NoConnection(OSError):
-    """No address has accepted the connection. `errno` is ECONNREFUSED only if all of them refused it."""
+    """No address has accepted the connection. `errno` is ECONNREFUSED only if all usable ones refused it."""
 
     address: Address
     """The address to which `errno` belongs."""
@@ -176,7 +178,7 @@ class _Race:
 
     def _fail(self, address: Address, code: int) -> None:
         self._next_at = float("-inf")
-        if not self._failure or code != errno.ECONNREFUSED or self._failure[1] == code:
+        if not self._failure or _WEIGHTS.get(code, 0) >= _WEIGHTS.get(self._failure[1], 0):
             self._failure = address, code
 
     def _error(self) -> NoConnection:

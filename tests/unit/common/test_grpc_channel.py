@@ -1,10 +1,15 @@
 from __future__ import annotations
 
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import pytest
 
-from coordinator_common.grpc_channel import open_channel
+from coordinator_common import names
+from coordinator_common.grpc_channel import open_channel, open_resolved
+from coordinator_common.tls import Tls, secured
+from tests.support.certificates import Authority
 
 
 @pytest.mark.parametrize(
@@ -25,3 +30,28 @@ def test_the_proxy_of_the_environment_is_only_used_on_request(
             with server.accept()[0] as connection:
                 assert connection.recv(3) == (b"CON" if proxied else b"PRI")
             call.cancel()
+
+
+@pytest.mark.parametrize("hosts", [["127.0.0.1"], ["::1", "127.0.0.1"]])
+@pytest.mark.parametrize(
+    ("name", "expected", "accepted"),
+    [("node.test", None, True), ("other.test", None, False), ("other.test", "node.test", True)],
+)
+def test_a_resolved_channel_checks_the_certificate_by_name(
+    tmp_path, monkeypatch, hosts, name, expected, accepted
+):
+    monkeypatch.setattr(names, "look_up", lambda *_: [names.literal(each, 0) for each in hosts])
+    monkeypatch.setattr("coordinator_common.grpc_channel.NAMES", names.Names())
+    authority = Authority(tmp_path)
+    certificate, key = authority.certify("node", "n1", "node.test", "127.0.0.1")
+    server = grpc.server(ThreadPoolExecutor(1))
+    shown = grpc.ssl_server_credentials([(key.read_bytes(), certificate.read_bytes())])
+    port = server.add_secure_port("127.0.0.1:0", shown)
+    server.start()
+    tls = secured(Tls(str(authority.file), server_name=expected))
+    try:
+        with open_resolved(f"{name}:{port}", tls.credentials, tls.options) as channel:
+            code = channel.unary_unary("/any/Call").future(b"", timeout=20).code()
+    finally:
+        server.stop(None).wait()
+    assert code.name == ("UNIMPLEMENTED" if accepted else "UNAVAILABLE")

@@ -116,7 +116,7 @@ async def test_a_late_answer_joins_the_race(answers, monkeypatch):
 
 
 @pytest.mark.parametrize("order", [f"{OLD} {NEW}", f"{NEW} {OLD}"])
-@pytest.mark.parametrize("code", [errno.ECONNREFUSED, errno.EHOSTUNREACH])
+@pytest.mark.parametrize("code", [errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.EAFNOSUPPORT])
 def test_a_host_refuses_only_if_all_its_addresses_do(answers, monkeypatch, order, code):
     def begin(address):
         raise OSError(code if address.host == OLD else errno.ECONNREFUSED, "")
@@ -126,4 +126,4 @@ def test_a_host_refuses_only_if_all_its_addresses_do(answers, monkeypatch, order
     answers.put(order)
     with pytest.raises(dialing.NoConnection) as raised:
         dialing.connect("a.test", 1, 1)
-    assert raised.value.errno == code
+    assert raised.value.errno == (code if code == errno.EHOSTUNREACH else errno.ECONNREFUSED)

@@ -20,6 +20,8 @@ from coordinator_common.webhook_keys import parse_url
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
 from tests.support.ports import NOWHERE
+from tests.unit.checks.test_dialer import repeat_addresses
+from tests.unit.checks.test_http_probe import Web
 from tests.unit.features.webhooks.conftest import Target, open_target
 
 KEY = b"k" * 32
@@ -185,3 +187,16 @@ async def test_a_target_needs_a_certificate_of_a_trusted_authority(tmp_path, mon
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
         monkeypatch.setattr("coordinator.net.outbound.tls._contexts", {})
         assert await sender.send("id", b"{}") == 200
+
+
+async def test_a_slow_target_gets_the_request_at_one_address_only(monkeypatch) -> None:
+    monkeypatch.setattr("coordinator.checks.dialer.NEXT_ADDRESS_S", 0.02)
+    repeat_addresses(monkeypatch, 3)
+    web = Web(b"")
+    async with (
+        web.serving() as port,
+        open_sender(f"http://127.0.0.1:{port}/", timeout_s=0.3) as sender,
+    ):
+        with pytest.raises(NotDelivered, match="no answer"):
+            await sender.send("id", b"{}")
+    assert web.asked.count(b"POST") == 1
