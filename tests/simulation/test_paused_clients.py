@@ -92,6 +92,7 @@ class World:
     """Three nodes, and a program with one session that has a disconnect grace of a second. It starts on node 1."""
 
     closed = False
+    endpoints = ("0", "1", "2")
     login = SimpleNamespace(number=0)
 
     def __init__(self, loop: SimLoop, bus: Bus) -> None:

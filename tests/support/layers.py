@@ -385,8 +385,8 @@ CLIENT_PACKAGES = {
 CLIENT_CORE = {
     "": "_blocking _moved _names _process _transport _version aio errors",
     "_async.": "blocks callbacks check_reporter cleanup cluster_identity connection deadline discovery expiring "
-    "keepalive keepalive_pool keys live_view login numbered_writes pacing proxies registration session single_flight "
-    "token_renewal txn watch watch_stream watchdog writes",
+    "keepalive keepalive_pool keepalive_search keys live_view login numbered_writes pacing proxies registration "
+    "session single_flight token_renewal txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
     "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "

@@ -202,6 +202,11 @@ class KeepAliveSchedule:
         """Returns the ids of all sessions."""
         return self._with_followers(self._entries)
 
+    def first_to_end(self) -> Lifetime | None:
+        """Returns the lifetime of the session that would be lost first; None if there are no sessions."""
+        lives = (entry.life for entry in self._entries.values())
+        return min(lives, key=lambda life: life.ends_s, default=None)
+
     def _with_followers(self, ids: Iterable[int]) -> list[int]:
         found = []
         for session_id in ids:

@@ -285,6 +285,11 @@ class Connection:
         if connect_s:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
 
+    def use(self, endpoint: str) -> None:
+        """Makes the client use the node at `endpoint` from now on."""
+        with self._mutex:
+            self.selector.use(endpoint)
+
     def note_renewal(self, endpoint: str, member_id: int) -> None:
         """Called when a member has answered a keep-alive, which shows that the member and the connection work."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
@@ -351,8 +356,7 @@ class Connection:
                     return
                 cluster_id = self.find_cluster(endpoint)
                 if cluster_id and self.cluster.id in (0, cluster_id):
-                    with self._mutex:
-                        self.selector.use(endpoint)
+                    self.use(endpoint)
                     for stream in streams:
                         stream.move()
                     return

@@ -129,6 +129,14 @@ class ReconnectAdvice:
         """
         return self.spread_s if arriving else 0.0
 
+    def search_timeouts(self, *, cut_off: bool) -> int:
+        """Returns how early all nodes are probed, in timeouts for an answer before a session is lost; 0 for never.
+
+        Probes need connections. So with many clients, they come later, and only if the client's own node is `cut_off`:
+        silent, or without a leader. A busy node serves its present clients first, and one that restarts ends streams.
+        """
+        return int(cut_off) if self.spread_s else 2
+
     def watches_follow(self, watches: int, answer_s: float, *, elected: bool) -> bool:
         """Returns whether the watches should follow the keep-alives to another node.
 
