@@ -4,8 +4,18 @@ from __future__ import annotations
 
 import errno
 import socket
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+
+from coordinator_common.names import NAMES, Address
+
+
+def resolve_to(monkeypatch: pytest.MonkeyPatch, *servers: tuple[str, int]) -> None:
+    """Makes every name lead to these servers. Their ports may differ, so that one loopback address is enough."""
+    found = [Address(socket.AF_INET, *server) for server in servers]
+    monkeypatch.setattr(NAMES, "resolve", Mock(return_value=found))
+    monkeypatch.setattr(NAMES, "resolve_async", AsyncMock(return_value=found))
 
 
 def need_addresses(*hosts: str) -> None:

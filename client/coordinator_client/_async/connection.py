@@ -34,7 +34,7 @@ from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks, isolation
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.choice import choose
+from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.credentials import Credentials
 from coordinator_client._transport.endpoint_selector import EndpointSelector
 from coordinator_client._transport.failures import (
@@ -54,7 +54,7 @@ from coordinator_client._transport.failures import (
 )
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client._transport.reconnects import Reconnects
-from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S, look_up_ahead
 from coordinator_client._transport.tls_probe import find_tls_fault, ignored_variables
 from coordinator_client.pb import cluster_pb2
 from coordinator_common import validation
@@ -443,6 +443,8 @@ class Connection:
             self.check_open()
             link = self._links.get(endpoint)
             if link is None:
+                if not self._links and self._transport == HTTP2:
+                    look_up_ahead(each for each in self.endpoints if each != endpoint)
                 link = self._links[endpoint] = io.Link(
                     endpoint,
                     _unless_gone(self.selector.note_leader),

@@ -35,7 +35,7 @@ from coordinator_client._sync.watch_stream import (
 )
 from coordinator_client._sync.watchdog import Watchdog
 from coordinator_client._transport import io_sync as io
-from coordinator_client._transport.choice import choose
+from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.credentials import Credentials
 from coordinator_client._transport.endpoint_selector import EndpointSelector
 from coordinator_client._transport.failures import (
@@ -55,7 +55,7 @@ from coordinator_client._transport.failures import (
 )
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client._transport.reconnects import Reconnects
-from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S, look_up_ahead
 from coordinator_client._transport.tls_probe import find_tls_fault, ignored_variables
 from coordinator_client.pb import cluster_pb2
 from coordinator_common import validation
@@ -444,6 +444,8 @@ class Connection:
             self.check_open()
             link = self._links.get(endpoint)
             if link is None:
+                if not self._links and self._transport == HTTP2:
+                    look_up_ahead(each for each in self.endpoints if each != endpoint)
                 link = self._links[endpoint] = io.Link(
                     endpoint,
                     _unless_gone(self.selector.note_leader),

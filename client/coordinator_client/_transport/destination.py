@@ -11,8 +11,8 @@ from coordinator_client._transport.request_heads import RequestHeads
 from coordinator_client._transport.sockets import (
     CONNECT_TIMEOUT_S,
     connect,
+    connect_async,
     not_connected,
-    reason_of,
 )
 from coordinator_common.tls import Secured
 
@@ -44,10 +44,11 @@ class Destination:
 
     def connect(self) -> socket.socket:
         """Returns a connected socket that does not block; raises NotConnected."""
-        try:
-            return connect(self.endpoint, self._failed_at, self.connect_s)
-        except OSError as error:  # This process has too many open files.
-            raise not_connected(self.endpoint, reason_of(error)) from None
+        return connect(self.endpoint, self._failed_at, self.connect_s)
+
+    async def connect_async(self) -> socket.socket:
+        """Does what `connect` does, on an event loop that can watch sockets."""
+        return await connect_async(self.endpoint, self._failed_at, self.connect_s)
 
     def reached(self) -> None:
         """Resets the timeout for connecting. Called when the node has sent its HTTP/2 SETTINGS frame."""

@@ -22,16 +22,12 @@ from coordinator_client._transport.grpc_connection import (
     deliver,
 )
 from coordinator_client._transport.interface import Metadata, Receiver
-from coordinator_client._transport.mailbox_async import Mailbox
 from coordinator_client._transport.outcomes import LATE, NEVER_SENT, NO_REPLY, REFUSED, check_size
 from coordinator_client._transport.sockets import (
     TIMED_OUT,
-    Attempt,
     NotConnected,
     broken_rules,
-    literal_address,
     no_thread,
-    not_connected,
     peer_of,
     reason_of,
 )
@@ -74,8 +70,9 @@ class Wire(asyncio.Protocol):
 
     async def _connect(self) -> None:
         secured = self._destination.secured
+        connect = _connect_aside if sys.platform == "win32" else Destination.connect_async
         try:
-            connected = await _connect(self._destination)
+            connected = await connect(self._destination)
         except NotConnected as error:
             self._end(error.failure)
             return
@@ -255,41 +252,8 @@ class Wire(asyncio.Protocol):
             self._descriptor.drop()
 
 
-async def _connect(destination: Destination) -> socket.socket:
-    """Connects; raises NotConnected.
-
-    A thread is slow to start on a busy machine, so one is used only to look up a host name, and on Windows.
-    """
-    # The default event loop of Windows can't watch a socket.
-    literal = None if sys.platform == "win32" else literal_address(destination.endpoint)
-    if literal is None:
-        return await _connect_aside(destination)
-    attempt = Attempt(*literal)
-    try:
-        if attempt.pending and not await _writable(attempt.socket, destination.connect_s):
-            raise not_connected(attempt.name, TIMED_OUT)
-    except BaseException:
-        attempt.socket.close()
-        raise
-    return attempt.result()
-
-
-async def _writable(connecting: socket.socket, timeout_s: float) -> bool:
-    """Waits until a socket is writable; returns False after the timeout."""
-    loop, ready = asyncio.get_running_loop(), Mailbox[bool]()
-    timeout = PauseAwareTimeout(timeout_s, loop.time())
-    loop.add_writer(connecting.fileno(), ready.put, True)
-    try:
-        while wait_s := timeout.wait_s(loop.time()):
-            with contextlib.suppress(TimeoutError):
-                return await ready.next(wait_s)
-        return False
-    finally:
-        loop.remove_writer(connecting.fileno())
-
-
 async def _connect_aside(destination: Destination) -> socket.socket:
-    """Connects in a separate thread, because looking up a name can take long.
+    """Connects in a separate thread, because the default event loop of Windows can't watch a socket.
 
     Nothing joins that thread, so a slow lookup delays neither a cancellation nor the end of the program.
     """

@@ -6,26 +6,22 @@ messages.
 
 from __future__ import annotations
 
-import contextlib
 import errno
-import math
 import os
-import selectors
 import socket
 import ssl
-import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from coordinator_client._process.clock import PauseAwareTimeout
 from coordinator_client._transport.failures import Code, Failure
+from coordinator_common import dialing
+from coordinator_common.names import NAMES, Address, NoAddress
 
 CONNECT_TIMEOUT_S = 1.0
 """The initial timeout for connecting. The module `reconnects` increases the timeout after failures.
 
 Once the socket is connected, the node gets the same time again to send its HTTP/2 SETTINGS frame.
 """
-NEXT_ADDRESS_S = 0.25
-"""How long a connection attempt may take before the host's next address is tried in parallel (RFC 8305, section 5)."""
 TIMED_OUT = "connection attempt timed out before receiving SETTINGS frame"
 CLOSED = "Socket closed"
 TLS_ALERT = b"\x15\3"
@@ -87,60 +83,51 @@ def connect(
     `failed_at` has the time of the last failure of each address. The addresses that failed most recently are tried
     last.
     """
-    host, _, port = endpoint.rpartition(":")
     try:
-        found = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError) as error:
-        reason = getattr(error, "strerror", None) or str(error)
-        text = f"DNS resolution failed for {endpoint}: {reason}"
-        raise NotConnected(Failure(Code.UNAVAILABLE, text)) from None
-    found.sort(key=lambda entry: failed_at.get(entry[4], 0.0))
-    with _Race(timeout_s) as race:
-        for family, _, protocol, _, address in found:
-            if race.start(family, protocol, address) or race.wait(NEXT_ADDRESS_S):
-                break
-        return race.result()
+        return dialing.connect(
+            *host_and_port(endpoint), timeout_s, rank=_rank(failed_at), timer=PauseAwareTimeout
+        )
+    except OSError as error:
+        raise _not_reached(endpoint, error) from None
 
 
-def literal_address(endpoint: str) -> tuple[int, tuple[str, int]] | None:
-    """Returns the family and the address of an endpoint that needs no lookup; None if its host is a name."""
-    host, _, port = endpoint.rpartition(":")
-    host = host.strip("[]")
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+async def connect_async(
+    endpoint: str, failed_at: Mapping[object, float], timeout_s: float
+) -> socket.socket:
+    """Does what `connect` does, on an event loop that can watch sockets."""
     try:
-        socket.inet_pton(family, host)
-    except (OSError, ValueError):
-        return None
-    return family, (host, int(port))
+        return await dialing.connect_async(
+            *host_and_port(endpoint), timeout_s, rank=_rank(failed_at), timer=PauseAwareTimeout
+        )
+    except OSError as error:
+        raise _not_reached(endpoint, error) from None
 
 
-class Attempt:
-    """An attempt to connect to one address, which does not block."""
+def look_up_ahead(endpoints: Iterable[str]) -> None:
+    """Looks up names in the background, so that a failover needs no name server: that may fail with the node."""
+    for endpoint in endpoints:
+        NAMES.prefetch(host_and_port(endpoint)[0])
 
-    def __init__(self, family: int, address: tuple[object, ...], protocol: int = 0) -> None:
-        """Begins to connect; raises NotConnected."""
-        host = f"[{address[0]}]" if family == socket.AF_INET6 else address[0]
-        self.name = f"{'ipv6' if family == socket.AF_INET6 else 'ipv4'}:{host}:{address[1]}"
-        try:
-            self.socket = socket.socket(family, socket.SOCK_STREAM, protocol)
-        except OSError as error:
-            raise not_connected(self.name, reason_of(error)) from None
-        self.socket.setblocking(False)
-        with contextlib.suppress(OSError):
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._error = self.socket.connect_ex(address)
-        self.pending = self._error in (errno.EINPROGRESS, errno.EWOULDBLOCK)
-        """Whether the result is only known once the socket is writable."""
 
-    def result(self) -> socket.socket:
-        """Returns the connected socket; or closes it, and raises NotConnected."""
-        if self.pending:
-            self._error = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if self._error:
-            self.socket.close()
-            why = f"Failed to connect to remote host: {os.strerror(self._error)}"
-            raise not_connected(self.name, why)
-        return self.socket
+def host_and_port(endpoint: str) -> tuple[str, int]:
+    """Splits host:port, and removes the brackets of an IPv6 address."""
+    host, _, port = endpoint.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def _rank(failed_at: Mapping[object, float]) -> Callable[[Address], float]:
+    return lambda address: failed_at.get(address.sockaddr, 0.0)
+
+
+def _not_reached(endpoint: str, error: OSError) -> NotConnected:
+    if isinstance(error, NoAddress):
+        text = f"DNS resolution failed for {endpoint}: {error.strerror}"
+        return NotConnected(Failure(Code.UNAVAILABLE, text))
+    if not isinstance(error, dialing.NoConnection):
+        return not_connected(endpoint, reason_of(error))
+    name = f"{'ipv6' if error.address.family == socket.AF_INET6 else 'ipv4'}:{error.address}"
+    why = f"Failed to connect to remote host: {error.strerror}"
+    return not_connected(name, TIMED_OUT if error.errno == errno.ETIMEDOUT else why)
 
 
 def peer_of(connected: socket.socket) -> object:
@@ -149,67 +136,3 @@ def peer_of(connected: socket.socket) -> object:
         return connected.getpeername()
     except OSError:
         return None
-
-
-class _Race:
-    """Attempts to connect to several addresses, of which the first to succeed is used."""
-
-    def __init__(self, timeout_s: float) -> None:
-        self._timeout = PauseAwareTimeout(timeout_s, time.monotonic())
-        self._selector = selectors.DefaultSelector()
-        self._open: list[Attempt] = []
-        self._connected: socket.socket | None = None
-        self._error: NotConnected | None = None
-
-    def __enter__(self) -> _Race:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self._selector.close()
-        for attempt in self._open:
-            attempt.socket.close()
-
-    def start(self, family: int, protocol: int, address: tuple[object, ...]) -> bool:
-        """Begins to connect to an address; returns whether there is a connection already."""
-        try:
-            attempt = Attempt(family, address, protocol)
-        except NotConnected as error:
-            self._error = error
-            return False
-        self._open.append(attempt)
-        if attempt.pending:
-            self._selector.register(attempt.socket, selectors.EVENT_WRITE, attempt)
-            return False
-        return self._finish(attempt)
-
-    def _finish(self, attempt: Attempt) -> bool:
-        self._open.remove(attempt)
-        try:
-            self._connected = attempt.result()
-        except NotConnected as error:
-            self._error = error
-            return False
-        return True
-
-    def wait(self, timeout_s: float) -> bool:
-        """Waits for one of the attempts; returns whether there is a connection."""
-        until = time.monotonic() + timeout_s
-        while self._open:
-            now = time.monotonic()
-            if (left_s := min(until - now, self._timeout.wait_s(now))) <= 0:
-                break
-            for key, _ in self._selector.select(left_s):
-                self._selector.unregister(key.fileobj)
-                if self._finish(key.data):
-                    return True
-        return False
-
-    def result(self) -> socket.socket:
-        """Waits for the attempts that are left; raises NotConnected if all have failed."""
-        if self._connected is None and not self.wait(math.inf):
-            for attempt in self._open:
-                self._error = not_connected(attempt.name, TIMED_OUT)
-            assert self._error is not None
-            raise self._error
-        assert self._connected is not None
-        return self._connected

@@ -14,6 +14,8 @@ import socket
 import ssl
 import time
 
+from coordinator_client._transport.sockets import host_and_port
+from coordinator_common import dialing
 from coordinator_common.tls import VARIABLES, Tls, fault_of_own_certificate
 
 __all__ = ["find_tls_fault", "ignored_variables"]
@@ -63,8 +65,9 @@ def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
 
 
 def _connect(endpoint: str) -> socket.socket:
-    host, _, port = endpoint.rpartition(":")
-    return socket.create_connection((host.strip("[]"), int(port)), TIMEOUT_S)
+    connection = dialing.connect(*host_and_port(endpoint), TIMEOUT_S)
+    connection.settimeout(TIMEOUT_S)
+    return connection
 
 
 def _speaks_tls(endpoint: str) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
@@ -29,8 +28,11 @@ from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client._transport import endpoint_selector
 from coordinator_client._transport.failures import CallFailed, Failure
+from coordinator_client._transport.sockets import host_and_port
 from coordinator_client.pb import common_pb2, kv_pb2
+from coordinator_common.names import NAMES
 from tests.support.clocks import now
+from tests.support.loopback import resolve_to
 from tests.support.ports import NOWHERE, find_free_ports
 from tests.support.waiting import forever, until
 from tests.unit.client.scripted import Answer, Context, Scripted, fail, scripted
@@ -424,18 +426,22 @@ async def test_a_node_without_a_leader_does_not_keep_a_name_to_itself(
     first, second = pair
     first.on_call(calls.RANGE, failing(Status.UNAVAILABLE, "NO_LEADER"))
     second.on_call(calls.RANGE, found)
-    addresses = [
-        (
-            socket.AF_INET,
-            socket.SOCK_STREAM,
-            6,
-            "",
-            ("127.0.0.1", int(each.endpoint.rpartition(":")[2])),
-        )
-        for each in pair
-    ]
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(addresses))
+    resolve_to(monkeypatch, *(host_and_port(each.endpoint) for each in pair))
     async with aio.connect("nodes.test:1", transport="http2") as client:
         for _ in range(3):
             assert await client.get("/a") is not None
     assert (len(first.calls), len(second.calls)) == (1, 3)
+
+
+async def test_the_first_call_looks_up_the_names_of_the_other_nodes(
+    pair: tuple[Scripted, Scripted], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pair[0].on_call(calls.RANGE, found)
+    asked: list[str] = []
+    monkeypatch.setattr(NAMES, "prefetch", asked.append)
+    endpoints = [pair[0].endpoint, pair[1].endpoint.replace("127.0.0.1", "localhost")]
+    async with aio.connect(endpoints, shuffle=False, transport="http2") as client:
+        assert not asked, "a program may still fork"
+        for _ in range(2):
+            await client.get("/a")
+    assert asked == ["localhost"]

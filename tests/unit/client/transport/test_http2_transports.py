@@ -20,10 +20,10 @@ from coordinator_client._transport import (
     destination,
     grpc_connection,
     http2_sync,
-    sockets,
 )
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.http2_async import Http2Transport
+from coordinator_common import dialing
 from coordinator_common.http2 import (
     Content,
     ErrorCode,
@@ -35,6 +35,7 @@ from coordinator_common.http2 import (
 from coordinator_common.http2.server import ServerConnection
 from coordinator_common.tls import secured
 from tests.support.certificates import Authority, needs_openssl
+from tests.support.loopback import resolve_to
 from tests.support.waiting import wait_until
 from tests.unit.client.children import Child
 from tests.unit.client.stage import StageThread
@@ -160,11 +161,7 @@ def test_a_node_that_hangs_does_not_keep_the_name_to_itself(
 ) -> None:
     monkeypatch.setattr(destination, "CONNECT_TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as hanging, BareNode(answer_all) as node:
-        addresses = [
-            (socket.AF_INET, socket.SOCK_STREAM, 6, "", address)
-            for address in (hanging.getsockname(), node.address)
-        ]
-        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(addresses))
+        resolve_to(monkeypatch, hanging.getsockname(), node.address)
         caller = kind("name:1")
         assert failure_of(caller).surely_not_applied
         caller._transport.allow(30)
@@ -208,8 +205,8 @@ def no_more_threads(_: threading.Thread) -> None:
 @pytest.mark.parametrize(
     ("owner", "name", "refuse"),
     [
-        (sockets, "_Race", no_more_files),
-        (sockets, "socket", SimpleNamespace(**vars(socket) | {"socket": no_more_files})),
+        (dialing, "_Race", no_more_files),
+        (dialing, "socket", SimpleNamespace(**vars(socket) | {"socket": no_more_files})),
         (http2_sync, "poller_for", no_more_files),
         (threading.Thread, "start", no_more_threads),
     ],

@@ -14,7 +14,9 @@ from coordinator_client._transport.sockets import (
     peer_of,
     reason_of,
 )
+from coordinator_common import dialing
 from coordinator_common.tls import explain, is_distrust, is_unclear
+from tests.support.loopback import resolve_to
 
 
 def listening(host: str = "127.0.0.1") -> socket.socket:
@@ -75,14 +77,10 @@ def test_an_address_that_does_not_answer() -> None:
 
 def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next address is tried before the attempt on the first address has timed out."""
-    assert sockets.NEXT_ADDRESS_S < sockets.CONNECT_TIMEOUT_S
+    assert dialing.NEXT_ADDRESS_S < sockets.CONNECT_TIMEOUT_S
     silent, waiting = full()
     with listening() as server:
-        addresses = [
-            (socket.AF_INET, socket.SOCK_STREAM, 6, "", each.getsockname())
-            for each in (silent, server)
-        ]
-        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
+        resolve_to(monkeypatch, silent.getsockname(), server.getsockname())
         began_s = time.monotonic()
         with connect("name:1", {}, 30.0) as connected:
             assert connected.getpeername() == server.getsockname()
@@ -94,8 +92,7 @@ def test_the_next_address_is_tried_soon(monkeypatch: pytest.MonkeyPatch) -> None
 def test_an_address_that_failed_is_tried_last(monkeypatch: pytest.MonkeyPatch) -> None:
     with listening() as first, listening() as second:
         names = [each.getsockname() for each in (first, second)]
-        addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", name) for name in names]
-        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(addresses))
+        resolve_to(monkeypatch, *names)
         for failed_at, chosen in (
             ({}, 0),
             ({names[0]: 1.0}, 1),
