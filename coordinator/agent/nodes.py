@@ -151,8 +151,8 @@ class _Attempts:
         self._tried: set[str] = set()
         """The nodes that have failed the request in this round."""
 
-    def choose(self, nodes: Sequence[str]) -> str:
-        return next(node for node in nodes if node not in self._tried)
+    def untried(self, nodes: Sequence[str]) -> list[str]:
+        return [node for node in nodes if node not in self._tried]
 
     def start_over(self) -> None:
         self._failures = 0
@@ -273,8 +273,9 @@ class Nodes:
         """
         attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
+        may_search = is_heartbeat and not self.down
         while True:
-            node, left_s = attempts.choose(self._urls), attempts.begin()
+            node, left_s = attempts.untried(self._urls)[0], attempts.begin()
             wait = f"&wait={left_s:.3f}s" if wait_s else ""
             attempt = _Attempt(node, attempt_s + work_s + left_s * (1 + JITTER), bool(wait_s))
             try:
@@ -305,6 +306,35 @@ class Nodes:
                 if refusal and attempts.tried_all_nodes:
                     return refusal
                 await attempts.pause_or_give_up(failed)
+                # A node that restarts starts no search, as all its agents would connect to all other nodes at once.
+                if may_search and (failed.timed_out or failed.answered):
+                    may_search = await self._search(attempts.untried(self._urls), attempt_s)
+
+    async def _search(self, nodes: Sequence[str], attempt_s: float) -> bool:
+        """Moves to the first node that passes a probe. Returns False if all fail; silent ones then go last.
+
+        After a heartbeat's first timeout, the TTL has room for two more. If that is enough to try the nodes in turn,
+        none is probed. Otherwise the next node has a head start, and then all are probed at once.
+        """
+        if (len(nodes) - 1) * (FIND_S + attempt_s) <= 2 * attempt_s:
+            return True
+        first = self._probe(nodes[0])
+        await asyncio.wait([first], timeout=attempt_s / 4)
+        if first.done() and first.result() is None:
+            return True
+        probes = {first: nodes[0]} | {self._probe(node): node for node in nodes[1:]}
+        while probes:
+            done, _ = await asyncio.wait(probes, return_when=asyncio.FIRST_COMPLETED)
+            for probe in done:
+                node, fault = probes.pop(probe), probe.result()
+                if fault is None:
+                    while self._urls[0] != node:
+                        self._leave(self._urls[0], _Failed(f"{node} answers sooner", sent=False))
+                    return True
+                if not fault.answered:
+                    self._leave(node, fault)
+                    self._urls.sort(key=node.__eq__)
+        return False
 
     async def read_promptly(
         self, method: str, target: str, body: bytes, *, token: str, work_s: float
