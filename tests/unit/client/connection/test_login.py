@@ -474,3 +474,7 @@ async def test_a_refused_password_is_tried_again_after_a_pause(
             await bob.get("/a/1")
         bob._connection.login._refused_until_s -= 3600
         assert await bob.get("/a/1") is None
+
+
+async def test_the_probe_of_a_node_needs_no_login(guarded: Stage, ann: aio.Client) -> None:
+    assert await ann._connection.find_cluster(guarded.endpoints[0], WAIT_S)
