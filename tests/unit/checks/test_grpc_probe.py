@@ -13,12 +13,12 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coordinator.checks.grpc_probe import probe_grpc
-from coordinator.net.outbound.resolver import look_up
+from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator_common.check_definitions import GrpcTarget
 
 
 async def ask(port: int, service: str = "", tls: bool = False) -> str | None:
-    (address,) = look_up("127.0.0.1", port)
+    (address,) = await Resolver(AllowedNetworks(())).resolve("127.0.0.1", port)
     return await probe_grpc(GrpcTarget("127.0.0.1", port, service, tls), address, 5.0)
 
 
