@@ -708,7 +708,7 @@ def _backups(case: _Case) -> _Found:
         yield "info", "", "No member takes scheduled backups.", advice
 
 
-def _advice_on_unreachable(why: str) -> str:
+def _advice_on_unreachable(why: str, resolver_fails: bool) -> str:
     """Returns the advice for a member that clients can't reach. `why` is the message from `tls.explain`.
 
     The advice depends on words in that message, because gRPC reports a failed handshake only as text.
@@ -720,6 +720,8 @@ def _advice_on_unreachable(why: str) -> str:
         )
     if "certificate" in why:
         return "Read the reason in its log, and check `--cert` against its `tls_client_ca_file`."
+    if resolver_fails or "lookup" in why:
+        return "Check the name servers first: a lookup that is slow or fails has this effect."
     return "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it."
 
 
@@ -732,7 +734,7 @@ def _addresses(case: _Case) -> _Found:
                 "warning",
                 name,
                 f"{name} runs, but can't be reached at its advertised address {running[name].client_address}: {why}.",
-                _advice_on_unreachable(why),
+                _advice_on_unreachable(why, any(vitals.lookup_fault for _, vitals in case.running)),
             )
     yield from _stored_addresses(case)
     yield from _links(case)

@@ -278,7 +278,9 @@ def test_a_leader_beyond_a_broken_link_counts_if_another_member_follows_it(age_s
 
 def test_a_resolver_that_fails(examined):
     examined.b.measures.lookup_fault = lambda: "the lookup of c.test failed"
-    assert "c.test failed" in examined.finds(1, "warning resolver b")
+    examined.stage.stop_front(2)
+    text = examined.finds(1, "warning addresses c", "warning resolver b")
+    assert "c.test failed" in text and "name servers first" in text
 
 
 def test_a_time_of_writes_that_is_stuck_in_the_future(
