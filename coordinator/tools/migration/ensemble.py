@@ -192,7 +192,7 @@ class RacingHandler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo 
         """Returns a connected socket. Raises OSError."""
         found = NAMES.resolve(*address)
         chosen = found[0].sockaddr
-        if len(found) > 1:
+        if len(found) > 1 or NAMES.is_pending(address[0]):
             # kazoo's TLS can't take over a socket. The random order lets a retry get past a server without a quorum.
             with connect(*address, timeout, rank=lambda _: random.random()) as winner:
                 chosen = winner.getpeername()
