@@ -23,7 +23,7 @@ def faults(row: str, tests: list[str], metrics: str, source: str) -> Iterator[st
         return
     *_, signal, proof = cells
     names, lines = re.findall("`(.+?)`", signal), re.findall('"(.+?)"', signal)
-    if not (names or lines):
+    if not (names or lines or signal == "none"):
         yield "name a metric or quote a log line"
     yield from (f"no metric {name}" for name in names if f"| `coordinator_{name}` |" not in metrics)
     yield from (f"no log line {line}" for line in lines if line not in source)
@@ -38,7 +38,8 @@ def test_every_safeguard_names_its_signal_and_tests() -> None:
     # Rows in bold are headings.
     _, *rows = re.findall(r"^\| [^*].*", read("docs/develop/safeguards.md"), re.MULTILINE)
     tests = re.findall(r"def (test_\w+)", read("tests/**/test_*.py"))
-    metrics, source = read("docs/reference/metrics.md"), joined(read("coordinator/**/*.py"))
+    metrics = read("docs/reference/metrics.md")
+    source = joined(read("coordinator/**/*.py") + read("client/coordinator_client/_async/*.py"))
     found = [
         f"{row.split('|')[1].strip()}: {fault}"
         for row in rows
@@ -51,7 +52,7 @@ def test_every_safeguard_names_its_signal_and_tests() -> None:
     ("old", "new", "fault"),
     [
         ("ends", "", "fill all six cells"),
-        ('`stale`, "is full"', "none", "name a metric or quote a log line"),
+        ('`stale`, "is full"', "some", "name a metric or quote a log line"),
         ("stale", "stal", "no metric stal"),
         ("full", "empty", "no log line is empty"),
         ("use: ", "", "name an ordinary use and its test"),
