@@ -336,16 +336,17 @@ class Deadlines:
         broke_at = self._streams.broke_at(session_id)
         overdue_at = self.deadline_of(session) - (1 - OVERDUE_SHARE) * ttl_s
         if broke_at is not None and broke_at < overdue_at:
-            contact_at = overdue_at = broke_at
+            contact_at, overdue_at, closed = broke_at, broke_at, True
         elif overdue_at > now:
             return None
         else:
             # If this leader has never renewed the session, its last keep-alive may have come up to a TTL before this
             # leader restarted the TTL.
             contact_at = self.heard_at(session) - ttl_s * self.notes.unheard(session_id)
+            closed = False
         base_ms = self._now_ms() - 1000 * now
         contact_ms, overdue_ms = (round(base_ms + 1000 * at) for at in (contact_at, overdue_at))
-        return Silence(contact_ms, overdue_ms, session.ttl_ms)
+        return Silence(contact_ms, overdue_ms, session.ttl_ms, closed)
 
     def deadline_of(self, session: Session) -> float:
         """Returns when the TTL of a session ends, without extensions for overload."""

@@ -27,11 +27,8 @@ class Silence(NamedTuple):
     overdue_ms: int
     """When the session became overdue: when its stream broke, or half of its TTL had passed without a keep-alive."""
     ttl_ms: int
-
-    @property
-    def closed(self) -> bool:
-        """Whether the session became overdue because its stream broke."""
-        return self.contact_ms == self.overdue_ms
+    closed: bool = False
+    """Whether the session became overdue because its stream broke."""
 
 
 Overdue = Callable[[int], Silence | None]
