@@ -22,6 +22,7 @@ from tests.support.layers import HOSTED
 from tests.support.waiting import until
 from tests.unit.state.workload import bundle
 
+DIALING = "net.outbound", "coordinator_common.dialing", "aiohttp.ClientSession"
 HARMLESS = {
     "coordinator.features.doctor",  # It connects only to the cluster's own members.
     "coordinator.gateways.dns",  # It asks only the configured resolvers, on behalf of a client.
@@ -55,7 +56,7 @@ def test_each_package_that_connects_has_a_gateway_that_a_clone_holds():
         ".".join(file.parent.relative_to(root.parent).parts)
         for package in HOSTED
         for file in (root / package).rglob("*.py")
-        if any(word in file.read_text() for word in ("net.outbound", "aiohttp.ClientSession"))
+        if any(word in file.read_text() for word in DIALING)
     }
     held = {each.setup.rpartition(".")[0] for each in GATEWAYS if each.reaches_out}
     assert connecting - held == HARMLESS
