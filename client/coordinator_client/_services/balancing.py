@@ -391,9 +391,16 @@ class Balancer(forks.Checked):
         return self._pick(validation.to_bytes(key, "key"), avoid)
 
     def _pick(
-        self, key: bytes, avoid: Callable[[Instance], bool] | None, retry: bool = False
+        self,
+        key: bytes,
+        avoid: Callable[[Instance], bool] | None,
+        retry: bool = False,
+        safest: bool = False,
     ) -> Call:
-        """Like `pick`. A call has few retries, so a `retry` prefers untroubled instances regardless of `share_max`."""
+        """Like `pick`. A call has few retries, so a `retry` prefers untroubled instances regardless of `share_max`.
+
+        `safest` leaves the policy only those with the fewest failures in a row, a count that outlasts their pauses.
+        """
         with self._lock:
             among = self._refresh()
             if not among:
@@ -401,6 +408,9 @@ class Balancer(forks.Checked):
             if avoid is not None:
                 best = self._untroubled if retry else ()
                 among = self._narrow(avoid, best, among, self._healthy) or among
+            if safest:
+                fewest = min(self._record(each).failures for each in among)
+                among = self._narrow(lambda i: self._record(i).failures > fewest, among) or among
             chosen = self._policy.choose(among, self._load, key)
             record = self._record(chosen)
             record.outstanding += 1
@@ -432,9 +442,9 @@ class Balancer(forks.Checked):
                 record.failures = record.ejections = 0
                 if record.until and record.called_since:
                     record.until = record.ejected_until = self._fresh_until = 0.0
-            elif ok is False and rule is not None:
+            elif ok is False:
                 record.failures += 1
-                if record.failures >= rule.failures:
+                if rule is not None and record.failures >= rule.failures:
                     now = self._clock()
                     if record.ejected_until <= now:
                         record.ejections += 1

@@ -38,12 +38,17 @@ class Attempts:
         self.repeatable = is_idempotent(request) and _can_replay(request)
         """Whether the request can be sent again after an instance may have processed it."""
         self._replayable = _can_replay(request)
-        self._retries = retries
+        self._retries = self._retries_max = retries
         self._clock = clock
         self._end = clock() + retry_s
         self._pause_s = PAUSE_S
         self._soonest_s = math.inf
         """The shortest wait that any instance which got the request in this round has asked for."""
+
+    @property
+    def running_out(self) -> bool:
+        """Whether the request has used half of its retries, counting the one that is about to begin."""
+        return self._retries_max > 0 and 2 * self._retries <= self._retries_max
 
     def after_error(self, error: httpx.TransportError, others: bool) -> float | None:
         """Returns how many seconds to wait before the next attempt; None if the request must not be tried again.

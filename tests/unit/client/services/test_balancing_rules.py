@@ -186,6 +186,45 @@ def test_a_retry_skips_the_failing_instances_beyond_the_bound(service: Service):
     assert all(service.ask() and len(service.reached) <= 2 for _ in range(20))
 
 
+@pytest.mark.parametrize("policy", POLICIES)
+@pytest.mark.parametrize(
+    ("fault", "gap_s", "rule"), [("slow", 0, api.Ejection()), ("busy-1", 20, None)]
+)
+def test_retries_learn_which_of_many_instances_works(service: Service, policy, fault, gap_s, rule):
+    service.start(10, policy=POLICIES[policy](), ejection=rule)
+    service.faults = dict.fromkeys(range(1, 10), fault)
+    failures = 0
+    for _ in range(30):
+        failures += not service.ask()
+        service.wait(gap_s)
+    assert failures <= 3, (
+        "after three failed requests, the retries suffice for the untried instances"
+    )
+
+
+def test_another_requests_error_does_not_divert_a_first_retry(service: Service):
+    service.start(3, policy=api.ZoneFirst("z1"))
+    for _ in range(2):
+        service.ask("bug")
+    service.faults[4 - service.reached[0]] = "down"
+    assert service.ask() and sorted(service.reached) == [1, 3]
+
+
+def test_refused_connections_do_not_divert_a_retry(service: Service):
+    service.start(5, policy=api.ZoneFirst("z1"), ejection=None)
+    service.faults = {1: "down", 3: "down"}
+    for _ in range(20):
+        service.ask("bug")
+        service.wait(2)
+        assert service.ask() and service.reached[-1] == 5
+
+
+def test_without_a_bound_a_post_avoids_a_failing_majority(service: Service):
+    service.start(3, ejection=api.Ejection(share_max=1))
+    service.faults = {1: "busy-60", 2: "busy-60"}
+    assert sum(not service.ask(method="POST") for _ in range(20)) == 2
+
+
 def test_retries_do_not_steer_all_first_attempts_to_a_failing_instance(service: Service):
     service.start(3)
     service.faults = {1: "down", 2: "down"}
