@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache
 from importlib import resources
 from pathlib import Path
 
@@ -27,6 +27,7 @@ from coordinator.tools.certs.folder import (
     CertificateFolder,
 )
 from coordinator.tools.setup.change import UNIT
+from coordinator_common.names import NAMES, NoAddress
 
 SETTINGS = "coordinator.toml"
 TRUSTED = "ca.pem"
@@ -36,6 +37,8 @@ STATE_DIR = "/var/lib/coordinator"
 BACKUP_DIR = "/var/backups/coordinator"
 CLIENT_PORT, PEER_PORT, HTTP_PORT = 2379, 2380, 2381
 MACHINES_MAX = 9
+LOOKUP_S = 7.0
+"""How long the lookup of a host may take. That outlasts one silent name server."""
 
 
 @dataclass(frozen=True)
@@ -49,21 +52,25 @@ class Machine:
         """Returns `host:port`."""
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
 
-    @cached_property
-    def families(self) -> set[socket.AddressFamily]:
+    @property
+    def families(self) -> set[int]:
         """The families of the host's addresses; empty if this machine can't resolve its name."""
-        try:
-            found = socket.getaddrinfo(self.host, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError):
-            return set()
-        # /etc/hosts often gives a machine's own name a loopback address, which says nothing about its network.
-        local = is_loopback(self.host)
-        return {each[0] for each in found if local or not is_loopback(str(each[4][0]))}
+        return _families(self.host)
 
     @property
     def everywhere(self) -> str:
         """The wildcard address for listening on all of the machine's interfaces. `[::]` includes IPv4."""
         return "[::]" if socket.AF_INET6 in self.families else "0.0.0.0"
+
+
+@cache
+def _families(host: str) -> set[int]:
+    try:
+        found = NAMES.resolve(host, 0, LOOKUP_S)
+    except NoAddress:
+        return set()
+    # /etc/hosts often gives a machine's own name a loopback address, which says nothing about its network.
+    return {each.family for each in found if is_loopback(host) or not each.loopback}
 
 
 def look_up(machines: Sequence[Machine]) -> list[str]:
@@ -161,6 +168,9 @@ def _fill(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> 
 def _settings(machine: Machine, machines: Sequence[Machine]) -> str:
     everywhere, own = machine.everywhere, f"{SETTINGS_DIR}/node-{machine.name}"
     cluster = ",".join(f"{each.name}={each.address(PEER_PORT)}" for each in machines)
+    # The peer port of 0.6.0 refuses IPv4 at [::], which could stop a cluster that goes back to that release.
+    needs_ipv6 = any(each.families == {socket.AF_INET6} for each in machines)
+    for_peers = everywhere if needs_ipv6 else "0.0.0.0"
     return f"""\
 name = "{machine.name}"
 cluster = "{cluster}"
@@ -168,7 +178,7 @@ data_dir = "{STATE_DIR}/data"
 backup_dir = "{BACKUP_DIR}"
 
 client_address = "{everywhere}:{CLIENT_PORT}"
-peer_address = "{everywhere}:{PEER_PORT}"
+peer_address = "{for_peers}:{PEER_PORT}"
 # Only metrics and health, without TLS.
 http_address = "{everywhere}:{HTTP_PORT}"
 

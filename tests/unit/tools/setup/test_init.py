@@ -6,6 +6,7 @@ import io
 import socket
 import stat
 import tarfile
+import threading
 import tomllib
 from unittest.mock import patch
 
@@ -18,6 +19,7 @@ from coordinator.features.backups.settings import BackupSettings
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator.tools.certs.authority import describe
+from coordinator.tools.setup import folders
 from coordinator.tools.setup.folders import Machine
 from coordinator.tools.setup.settings_text import for_machine
 from coordinator.tools.setup.systemd import read_archive, read_folder
@@ -105,7 +107,7 @@ def test_listeners_fit_the_host_and_corrections_are_kept(tmp_path, host, at_init
         values = tomllib.loads(text)
         return {values[f"{each}_address"].rpartition(":")[0] for each in ("client", "peer", "http")}
 
-    output = init(tmp_path, host)
+    output = init(tmp_path, host, "fd00::2")
     assert (f"no network address for {host}" in output) == (host in ("own.test", "unknown.test"))
     text = (tmp_path / "n1/coordinator.toml").read_text()
     assert listeners(text) == {at_init}
@@ -113,6 +115,37 @@ def test_listeners_fit_the_host_and_corrections_are_kept(tmp_path, host, at_init
         copied = text.replace(at_init, model).encode()
         added = for_machine(copied, Machine("n1", "model.test"), Machine("n2", host))
         assert listeners(added.decode()) == {wanted}
+
+
+@pytest.mark.parametrize("other", ["four.test", "unknown.test"])
+def test_members_listen_at_ipv4_unless_one_lacks_it(tmp_path, other):
+    init(tmp_path, "both.test", other)
+    values = tomllib.loads((tmp_path / "n1/coordinator.toml").read_text())
+    assert (values["client_address"], values["peer_address"]) == ("[::]:2379", "0.0.0.0:2380")
+
+
+def test_hosts_are_looked_up_at_the_same_time(tmp_path, monkeypatch):
+    together = threading.Barrier(3, timeout=5)
+
+    def resolve(host, port, real=socket.getaddrinfo, **_):
+        together.wait()
+        return real("six.test", port)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    assert "no network address" not in init(tmp_path, "x1.test", "x2.test", "x3.test")
+
+
+def test_a_silent_name_server_is_not_awaited(tmp_path, monkeypatch):
+    ended = threading.Event()
+
+    def resolve(host, port, real=socket.getaddrinfo, **_):
+        ended.wait(20)
+        return real("six.test", port)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(folders, "LOOKUP_S", 0.01)
+    assert "no network address for late.test" in init(tmp_path, "late.test")
+    ended.set()
 
 
 def test_nothing_is_overwritten(setup, tmp_path, monkeypatch):
