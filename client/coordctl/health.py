@@ -20,6 +20,7 @@ from coordctl.options import (
 from coordctl.survey import ENDPOINTS_CHECK, NO_ANSWER, Answer, survey
 from coordinator_client import MemberStatus, errors
 from coordinator_common.diagnosis.rules import Diagnosis, Finding, summarize
+from coordinator_common.names import UNRESOLVED
 
 STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
 STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
@@ -172,12 +173,15 @@ def without_members(answers: list[Answer]) -> Diagnosis:
             raise errors.Unavailable(f"{each.address} did not list the members in time: try again")
         if isinstance(each.status, errors.TlsMismatch) or not isinstance(each.status, NO_ANSWER):
             raise each.status
+    reasons = failures(answers)
     finding = Finding(
         check="majority",
         severity="critical",
         member="",
-        problem=f"No node answers: {'; '.join(failures(answers))}.",
-        advice="Start the nodes, or correct `--endpoints`. If they run, read their logs: a node that has lost a part "
+        problem=f"No node answers: {'; '.join(reasons)}.",
+        advice="Check `--endpoints`, the DNS records, and this machine's name servers. The nodes may be running."
+        if all(UNRESOLVED in each for each in reasons)
+        else "Start the nodes, or correct `--endpoints`. If they run, read their logs: a node that has lost a part "
         "of its journal answers nobody until it has caught up.",
     )
     return summarize("", [finding.check], [finding])

@@ -27,6 +27,7 @@ from coordinator_common.contexts import (
     chosen_context,
     tls_of,
 )
+from coordinator_common.names import NAMES, UNANSWERED, UNRESOLVED
 from coordinator_common.printing import visible
 from coordinator_common.schemes import without_schemes
 from coordinator_common.standard_streams import drop_output
@@ -138,6 +139,13 @@ def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
         message = message.replace(
             phrase, f"no answer from {waited_for} within {options().timeout_s:g} s"
         )
+    if (
+        isinstance(error, (errors.Unavailable, errors.DeadlineExceeded))
+        and UNRESOLVED not in message
+    ):
+        hosts = (each.strip().rsplit(":", 1)[0] for each in waited_for.split(","))
+        if late := [each for each in hosts if NAMES.is_pending(each) and not NAMES.known(each, 0)]:
+            message += f" ({UNRESOLVED} {', '.join(late)}: {UNANSWERED})"
     return name_address(message)
 
 

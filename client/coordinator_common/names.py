@@ -34,6 +34,8 @@ NAMES_MAX = 16_384
 """How many names one `Names` remembers. It forgets the one that was used least recently."""
 NO_THREAD = "can't start a thread"
 UNANSWERED = "the lookup timed out"
+UNRESOLVED = "DNS resolution failed for"
+"""How a client's error message says that an endpoint has no address. These are the words of grpcio."""
 
 _NO_SUCH_NAME = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
 
@@ -79,6 +81,8 @@ class Outcome(NamedTuple):
     """Why the lookup found no address; empty if it found one, or is still under way."""
     age_s: float
     """The time since the lookup ended; 0 if it is still under way."""
+    absent: bool = False
+    """Whether the failure is the resolver's answer that the name has no address."""
 
 
 def literal(host: str, port: int) -> Address | None:
@@ -240,7 +244,13 @@ class Names:
         return [
             Outcome(name.host, running_s, "", 0.0)
             if (running_s := now - (name.asked_at or now)) > name.took_s and not name.failure
-            else Outcome(name.host, name.took_s, name.failure, now - name.ended_at)
+            else Outcome(
+                name.host,
+                name.took_s,
+                name.failure,
+                now - name.ended_at,
+                name.code in _NO_SUCH_NAME,
+            )
             for name in names
         ]
 

@@ -44,15 +44,14 @@ class Lookups:
                 return f"the lookup of {each.host} {fault}"
         # Users choose the names of checks and webhooks, and not everybody may see those. One such name, or names that
         # don't exist, say nothing about the resolver.
-        times_s = {
-            each.host: each.took_s
+        troubled = {
+            each.host: each.took_s >= SLOW_S or (bool(each.failure) and not each.absent)
             for names in list(_instances)
             for each in names.recent()
             if each.age_s < RECENT_S
         }
-        slow = sum(took_s >= SLOW_S for took_s in times_s.values())
-        if slow > max(1, len(times_s) / 2):
-            return f"the lookups of {slow:,} of {len(times_s):,} names took {SLOW_S} s or more"
+        if (count := sum(troubled.values())) > max(1, len(troubled) / 2):
+            return f"the lookups of {count:,} of {len(troubled):,} names failed, or took {SLOW_S} s or more"
         return ""
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
+import socket
+import threading
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -40,6 +42,7 @@ from coordinator.state.commands import (
 from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
+from coordinator_common import names
 from coordinator_common.diagnosis import rules
 from coordinator_common.diagnosis.facts import Certificate
 from tests.support.company import ENDING, FUTURE, Issued, install
@@ -224,11 +227,29 @@ def test_a_member_that_knows_a_newer_format(examined: ExaminedCluster) -> None:
     assert "upgrade a, b, then finalize" in examined.run("upgrade", "finalize", code=1).stderr
 
 
+@pytest.mark.parametrize("silent", [True, False])
+@pytest.mark.parametrize("command", ["doctor", "status", "get /a", "put /a b"])
+def test_commands_name_a_fault_of_their_own_resolver(monkeypatch, command, silent):
+    ended, host = threading.Event(), f"{command[:3]}-{silent:d}.test"
+
+    def look_up(*_):
+        ended.wait(WAIT_S * silent)
+        raise socket.gaierror(socket.EAI_AGAIN, "no name server answers")
+
+    monkeypatch.setattr(names, "look_up", look_up)
+    done = CliRunner().invoke(root, f"--endpoints {host}:1 --timeout 0.2 {command}")
+    ended.set()
+    assert done.exit_code == (2 if command == "doctor" else 4)
+    assert f"DNS resolution failed for {host}" in done.output
+    assert command != "doctor" or "this machine's name servers" in done.output
+
+
 def test_no_node_answers(examined: ExaminedCluster) -> None:
     for number in (1, 2, 3):
         examined.kill(number)
     (finding,) = examined.json("doctor", "--timeout", "0.2", code=2)["findings"]
     assert finding["problem"].startswith("No node answers")
+    assert finding["advice"].startswith("Start the nodes")
     done = examined.run("status", "--timeout", "0.2", code=4)
     assert done.stdout.splitlines()[1].split() == [examined.stage.endpoints[0], "unavailable"]
     assert len(done.stderr.splitlines()) == 3

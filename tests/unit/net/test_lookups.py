@@ -39,6 +39,14 @@ def test_only_faults_of_the_resolver_are_reported_and_they_end(request, monkeypa
         assert "n2.test failed" in await probed()
         dns.failing = set()
         assert not await probed()
+        dns.failing = {f"{each}.test" for each in "abcd"}
+        await check("a.test")
+        assert not numeric.fault()
+        await check(*dns.failing)
+        assert "4 of 7 names failed" in numeric.fault()
+        dns.failing = set()
+        await check("b.test", "c.test", "d.test")
+        assert not numeric.fault()
         dns.silent = {1}
         assert "n2.test took" in await probed()
         await check("b.test", "c.test", "d.test")
