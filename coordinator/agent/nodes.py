@@ -31,6 +31,7 @@ from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.once import send_once
 from coordinator.plugins.interface import STALE
+from coordinator_common.refusals import Kind, kind_of
 from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
@@ -86,6 +87,16 @@ class Reply(NamedTuple):
     def is_stale_refusal(self) -> bool:
         """Whether a node with outdated data refused the token. An up-to-date node might accept the token."""
         return self.status == 403 and NOT_APPLIED in self.headers
+
+    @property
+    def limit(self) -> Kind | None:
+        """The kind of a refusal that waiting or another node may overcome; None for any other reply."""
+        if self.status == 503 and "Retry-After" in self.headers:  # The node sheds new connections.
+            return Kind.BUSY
+        if self.status not in (413, 429):
+            return None
+        kind = kind_of(self.body.decode(errors="replace"))
+        return None if kind is Kind.FINAL else kind
 
     def checked(self) -> bytes:
         """Returns the body. Raises ConsulError, unless the status is 200."""
@@ -150,12 +161,15 @@ class _Attempts:
         self._failures = 0
         self._tried: set[str] = set()
         """The nodes that have failed the request in this round."""
+        self.limited: Reply | None = None
+        """The last refusal at a limit, which the caller gets if no node serves the request."""
+        self._rate_until = self._clock() + retry_s
 
     def untried(self, nodes: Sequence[str]) -> list[str]:
         return [node for node in nodes if node not in self._tried]
 
     def start_over(self) -> None:
-        self._failures = 0
+        self._failures, self.limited = 0, None
         self._tried.clear()
 
     def begin(self) -> float:
@@ -178,6 +192,26 @@ class _Attempts:
     def tried_all_nodes(self) -> bool:
         return self._failures >= self._node_count
 
+    async def goes_on_after(self, node: str, refusal: Reply) -> bool:
+        """Counts a refusal at a limit, and pauses if that helps. Returns whether to make another attempt."""
+        if refusal.limit is Kind.RATE:
+            if (left_s := self._rate_until - self._clock()) > 0:
+                await asyncio.sleep(min(left_s, PAUSE_S * random.uniform(0.5, 2)))
+            return left_s > 0
+        self.count_failure(node, answered=True)
+        self.limited = refusal
+        if self.ends_at_limit:
+            return False
+        await self._pause()
+        return True
+
+    @property
+    def ends_at_limit(self) -> bool:
+        """Whether `limited` is the result: all nodes were tried, and waiting does not help or has lasted too long."""
+        if self.limited is None or not self.tried_all_nodes:
+            return False
+        return self.limited.limit is Kind.NODE or self._clock() >= self._retries_until
+
     async def pause_or_give_up(self, failed: _Failed) -> None:
         """Pauses before the next attempt if every node has just failed in turn.
 
@@ -185,6 +219,9 @@ class _Attempts:
         """
         if self.tried_all_nodes and self._clock() >= self._retries_until:
             raise Unavailable(str(failed)) from None
+        await self._pause()
+
+    async def _pause(self) -> None:
         rounds, rest = divmod(self._failures, self._node_count)
         if not rest:
             self._tried.clear()
@@ -269,10 +306,12 @@ class Nodes:
 
         Every node is tried at least once, and retries continue until `retry_s` has passed. A stale node may refuse a
         valid token, so the other nodes are tried after such a refusal. The refusal is returned if no up-to-date node
-        answers.
+        answers. A refusal at a limit is treated by its `Kind`, and returned if that does not help.
         """
         attempts = _Attempts(len(self._urls), wait_s, attempt_s, retry_s)
         refusal: Reply | None = None
+        # A change of ACLs takes several writes, so a limit may stop it halfway.
+        outlasts_limits = isinstance(body, bytes) and (repeatable or not target.startswith("acl/"))
         may_search = is_heartbeat and not self.down
         while True:
             node, left_s = attempts.untried(self._urls)[0], attempts.begin()
@@ -285,6 +324,12 @@ class Nodes:
                     raise _Failed("the node belongs to another cluster", sent=False, of_node=True)
                 with self._supervising(attempt, work_s, repeatable):
                     reply = await self._send(attempt, method, target + wait, body, token, sink)
+                if reply.limit and outlasts_limits:
+                    if is_heartbeat and reply.limit is not Kind.RATE:
+                        self._leave(node, _Failed("the node is at a limit", sent=False))
+                    if await attempts.goes_on_after(node, reply):
+                        continue
+                    return refusal or reply
                 if reply.is_stale_refusal and isinstance(body, bytes):
                     refusal = reply
                 elif not (refusal and repeatable and STALE in reply.headers):
@@ -305,6 +350,8 @@ class Nodes:
                     raise ConsulError(500, text) from None
                 if refusal and attempts.tried_all_nodes:
                     return refusal
+                if attempts.limited and attempts.ends_at_limit:
+                    return attempts.limited
                 await attempts.pause_or_give_up(failed)
                 # A node that restarts starts no search, as all its agents would connect to all other nodes at once.
                 if may_search and (failed.timed_out or failed.answered):

@@ -202,7 +202,7 @@ class Relay:
         if INDEX in reply.headers:
             size = len(reply.body) + sum(map(len, question))
             self._remembered.put(question, reply._replace(headers=_passed(reply.headers)), size)
-        else:
+        elif not reply.limit:
             # A reply without the header `X-Consul-Index` is an error, for example for a revoked token. Stop serving the
             # cached answer.
             self._remembered.drop(question)

@@ -16,6 +16,7 @@ from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.agent.registry import HOST
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
+from coordinator_common.refusals import Kind, kind_of
 
 REFUSED_PAUSE_S = 30.0
 """How long the agent waits before it retries a service that the cluster has refused."""
@@ -290,8 +291,9 @@ class Sync:
                     log.error("the cluster refuses an entry", id=id or "host", reason=error.message)
                     # Pause before retrying a refused write. The pause ends early if the entry changes, for example by
                     # getting a new token. A removal has no entry that could change, so a refused removal is retried
-                    # after the next successful heartbeat instead.
+                    # after the next successful heartbeat instead. So is a write at a limit that may soon have room.
                     lasting = error.code < 500 and entry is not None
+                    lasting &= kind_of(error.message) is Kind.FINAL
                     self._refused[id] = entry, now_s + REFUSED_PAUSE_S * lasting
                     if error.code == 403 and entry is not None:
                         self.denied[id] = entry.token

@@ -390,7 +390,7 @@ CLIENT_CORE = {
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
     "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
-    "dialing key_ttl names service_reader service_rules sizes statuses tls validation x509",
+    "dialing key_ttl names refusals service_reader service_rules sizes statuses tls validation x509",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",

@@ -24,10 +24,12 @@ from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import clock, forks
 from coordinator_client._transport import failures, ttl_errors
 from coordinator_client._transport import io_async as io
+from coordinator_client._transport.detour import Detour
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
 from coordinator_client.pb import common_pb2, session_pb2
 from coordinator_common import validation
 from coordinator_common.logs import log as _log
+from coordinator_common.refusals import Kind
 
 METADATA = {"purpose": "numbered writes"}
 """The metadata of a request session, which is the session under which a client numbers its writes."""
@@ -160,7 +162,7 @@ class _Write:
         return self._pauses.next_s()
 
     def window_pause_s(self) -> float:
-        """Returns how long to wait after a refusal because the cluster keeps too many results of other writes."""
+        """Returns how long to wait after a refusal because of other writes: their rate, or their stored results."""
         if self._window_pauses is None:
             self._window_pauses = Backoff(1)
         return self._window_pauses.next_s()
@@ -264,6 +266,10 @@ class NumberedWrites(Writes):
                     if not await self._pause(write, write.pause_s(len(connection.endpoints))):
                         connection.check_open()
                         raise errors.Unavailable(write.timeout_message)
+                elif answer.kind is Kind.RATE:
+                    # The write waits without a number, so that it holds up no write that the rate does not limit.
+                    if not await self._wait_for_rate(write):
+                        raise failures.error_of_numbered(answer, uncertain=False)
                 elif not await self._wait_for_others(write):
                     raise failures.error_of_numbered(answer, uncertain=False)
         finally:
@@ -296,7 +302,7 @@ class NumberedWrites(Writes):
 
         Returns a Failure if the write was certainly not applied, and has to be sent under another number.
         """
-        connection = self._connection
+        connection, detour = self._connection, Detour()
         while True:
             self._mark(request, numbering, number, write.nonce)
             sent_s = io.now_s()
@@ -304,7 +310,7 @@ class NumberedWrites(Writes):
             if left_s <= 0:
                 kind = errors.OutcomeUnknown if write.uncertain else errors.Unavailable
                 raise kind(write.timeout_message)
-            endpoint = connection.endpoint
+            endpoint = detour.endpoint or connection.endpoint
             share_s = failures.attempt_timeout_s(left_s, write.timeout_s, safe=True)
             try:
                 reply = await connection.attempt(endpoint, method, request, share_s, safe=True)
@@ -325,12 +331,18 @@ class NumberedWrites(Writes):
             elif failures.is_forgotten(failure):
                 cluster = await self._find_cluster(endpoint, numbering.session)
                 if cluster is _Cluster.FOREIGN:
+                    detour.note(endpoint, None, connection.own_endpoints)
                     continue
                 if cluster is _Cluster.SUCCESSOR:
                     write.uncertain = False
                     return failure
             write.attempts += 1
             write.uncertain |= not failures.changed_nothing(failure)
+            if failure.kind is Kind.RATE:
+                if not write.uncertain:
+                    return failure
+                if await self._wait_for_rate(write):
+                    continue
             decision = failures.decide_numbered(
                 failure, uncertain=write.uncertain, attempts=write.attempts
             )
@@ -340,6 +352,12 @@ class NumberedWrites(Writes):
                 connection.leave(
                     endpoint, None if failures.is_busy(failure) else sent_s, write.timeout_s
                 )
+            if decision is NumberedDecision.RETRY:
+                detour.note(endpoint, failure, connection.own_endpoints)
+                failure = detour.refusal or failure
+                # A write that may have been applied goes on until its deadline, in order to learn its outcome.
+                if detour.dead_end and not write.uncertain:
+                    decision = NumberedDecision.RAISE
             if decision in (
                 NumberedDecision.RAISE,
                 NumberedDecision.LEAVE,
@@ -408,6 +426,10 @@ class NumberedWrites(Writes):
         if io.now_s() + pause_s + failures.RETRY_TIME_S_MIN >= write.deadline_s:
             return False
         return not await self._connection.wait_closed(pause_s)
+
+    async def _wait_for_rate(self, write: _Write) -> bool:
+        pause_s = write.window_pause_s()
+        return await self._connection.wait_for_rate(pause_s, write.deadline_s, write.timeout_s)
 
     async def _wait_for_others(self, write: _Write) -> bool:
         """Waits for a short time or until another write has finished; returns whether there is time to continue."""

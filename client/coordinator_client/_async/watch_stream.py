@@ -219,6 +219,8 @@ class WatchStream:
         self._interrupted = False
         self._stream = stream
         self.opened_s = stream.opened_s
+        self.stays = False
+        """Whether a watch came here because another node had no room, so that the client must not move it back."""
         self._liveness = liveness
         self._mutex = io.Mutex()
         self._subscriptions: dict[int, Subscription] = {}

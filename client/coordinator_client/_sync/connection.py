@@ -37,9 +37,11 @@ from coordinator_client._sync.watchdog import Watchdog
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.detour import Detour
 from coordinator_client._transport.endpoint_selector import EndpointSelector
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
+    NODE_TIMEOUT_S_MIN,
     RETRY_TIME_S_MIN,
     TLS_MISMATCH,
     Backoff,
@@ -60,6 +62,7 @@ from coordinator_client._transport.tls_probe import find_tls_fault, ignored_vari
 from coordinator_client.pb import cluster_pb2
 from coordinator_common import validation
 from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_common.refusals import Kind
 from coordinator_common.schemes import without_schemes
 from coordinator_common.sizes import over_limit
 from coordinator_common.tls import Tls, explain, is_distrust, is_unclear, secured
@@ -217,6 +220,11 @@ class Connection:
         """The endpoint that the next stream is opened on. It need not be the leader, so that streams are spread out."""
         return self.selector.current
 
+    @property
+    def own_endpoints(self) -> list[str]:
+        """The endpoints in the order in which they are used, without those of another cluster."""
+        return [each for each in self.selector.ranked() if each not in self.cluster.foreign]
+
     @io.shielded
     def _note_silence(self, endpoint: str) -> None:
         """Starts a search for the leader when a node does not answer.
@@ -285,6 +293,14 @@ class Connection:
         if connect_s:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
 
+    def redial(self, began_s: float) -> None:
+        """Gives new streams a new connection if there is only one endpoint, as a load balancer may pick another node.
+
+        `began_s` is as for `leave`. Does nothing with grpcio, whose old channels are closed with their working streams.
+        """
+        if len(self.endpoints) == 1 and self._transport == HTTP2:
+            self.leave(self.endpoints[0], began_s)
+
     def use(self, endpoint: str) -> None:
         """Makes the client use the node at `endpoint` from now on."""
         with self._mutex:
@@ -335,10 +351,10 @@ class Connection:
             io.Worker(self._settle, "coordinator-settle")
 
     def _streams_beside(self, endpoint: str) -> list[WatchStream | KeepAlive]:
-        """Returns the watch streams and keep-alives that use another endpoint than the given one."""
+        """Returns the movable watch streams and keep-alives that use another endpoint than the given one."""
         with self._mutex:
             streams: list[WatchStream | KeepAlive] = [
-                *self._watch_streams.values(),
+                *(each for each in self._watch_streams.values() if not each.stays),
                 *self.keep_alives.all,
             ]
         return [
@@ -535,13 +551,14 @@ class Connection:
         self.check_size(request)
         deadline_s = io.now_s() + timeout_s
         backoff = Backoff(len(self.endpoints))
-        attempts = 0
+        attempts, detour = 0, Detour()
+        rate_pauses: Backoff | None = None
         unreachable: Failure | None = None
         """The last failure with the status UNAVAILABLE: no node was reached, or the node could not handle the call."""
         with_tls_fault: set[str] = set()
         while True:
             sent_s = io.now_s()
-            endpoint = self.endpoint
+            endpoint = detour.endpoint or self.endpoint
             share_s = attempt_timeout_s(deadline_s - sent_s, timeout_s, safe=safe)
             try:
                 return self.attempt(endpoint, method, request, share_s, safe=safe), sent_s
@@ -554,6 +571,10 @@ class Connection:
                 with_tls_fault.add(endpoint)
                 if with_tls_fault.issuperset(self.endpoints):
                     raise error_of(failure, safe=safe)
+            if failure.kind is Kind.RATE and failure.surely_not_applied:
+                rate_pauses = rate_pauses or Backoff(1)
+                if self.wait_for_rate(rate_pauses.next_s(), deadline_s, timeout_s):
+                    continue
             attempts += 1
             decision = decide(failure, safe=safe)
             if decision is not Decision.RAISE:
@@ -562,6 +583,9 @@ class Connection:
                 decision is Decision.RETRY_FEW and attempts >= DEFECT_ATTEMPTS_MAX
             ):
                 raise error_of(failure, safe=safe)
+            detour.note(endpoint, failure, self.own_endpoints)
+            if detour.dead_end:
+                raise error_of(detour.dead_end, safe=safe)
             if failure.code is Code.UNAVAILABLE:
                 unreachable = failure = most_helpful(unreachable, failure)
             if pause_s := backoff.next_s():
@@ -572,7 +596,18 @@ class Connection:
                 if safe and unreachable and failure.code is Code.DEADLINE_EXCEEDED:
                     # The last attempt may have had hardly any time, so the failure before it is more helpful.
                     failure = unreachable
-                raise error_of(failure, safe=safe)
+                raise error_of(detour.refusal or failure, safe=safe)
+
+    def wait_for_rate(self, pause_s: float, deadline_s: float, timeout_s: float) -> bool:
+        """Pauses after a write has exceeded its user's rate; returns whether to send the write again.
+
+        The last attempt keeps enough time for its answer. Otherwise a plain refusal could end as an unknown outcome.
+        """
+        answer_s = max(RETRY_TIME_S_MIN, min(NODE_TIMEOUT_S_MIN, timeout_s / 4))
+        left_s = deadline_s - answer_s - io.now_s()
+        if left_s <= 0 or self._closed.wait(min(pause_s, left_s)):
+            return False
+        return io.now_s() + answer_s / 2 < deadline_s
 
     def find_tls_fault(self, endpoint: str, failure: Failure) -> Failure | None:
         """Returns a failure that describes the TLS mismatch, if one caused `failure`; otherwise None.
@@ -661,10 +696,10 @@ class Connection:
         self._closed.wait(seconds)
         self.check_open()
 
-    def open_subscription(self) -> SubscribeStream:
+    def open_subscription(self, detour: str | None = None) -> SubscribeStream:
         """Opens a stream for messages of channels, whose token is renewed before it expires."""
         token = self.login.token
-        stream = self.open_stream(calls.SUBSCRIBE)
+        stream = self._stream_link(detour).open_stream(calls.SUBSCRIBE)
         if token:
             self._token_renewal.add(stream, token, self._link)
         return stream
@@ -673,16 +708,19 @@ class Connection:
         """Opens a stream on the endpoint in use."""
         return self._stream_link().open_stream(method)
 
-    def _stream_link(self) -> io.Link:
-        link = self._link(self.stream_endpoint)
+    def _stream_link(self, detour: str | None = None) -> io.Link:
+        link = self._link(detour or self.stream_endpoint)
         if connect_s := self.advice.connect_s:
             link.allow(connect_s)
         return link
 
     @io.shielded
-    def open_watch(self) -> Subscription:
-        """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier watches."""
-        link = self._stream_link()
+    def open_watch(self, detour: str | None = None) -> Subscription:
+        """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier watches.
+
+        `detour` is the endpoint to use instead, if the one in use has no room for the watch.
+        """
+        link = self._stream_link(detour)
         endpoint = link.endpoint
         with self._mutex:
             stream = self._watch_streams.get(endpoint)
@@ -698,6 +736,8 @@ class Connection:
                 self._watch_streams[endpoint] = stream
                 subscription = stream.subscribe()
                 assert subscription is not None  # a new stream has room
+            if detour:
+                self._watch_streams[endpoint].stays = True
             return subscription
 
     def close(self) -> None:

@@ -39,7 +39,8 @@ class Quotas(io.LoopBound):
 
         The limits of a prefix are `keys` (the number of its keys) and `size_bytes` (the total size of its keys and
         values). The limits of a user are `sessions`, `watches` and `writes_per_s`; `watches` and `writes_per_s` are
-        counted on each cluster member separately. Requests beyond a quota raise LimitExceeded.
+        counted on each cluster member separately. Requests beyond a quota raise LimitExceeded, but a write first
+        waits for its rate within its timeout, and a watch first tries the other members.
         """
         given = {
             "keys": keys,

@@ -16,6 +16,7 @@ from google.rpc import error_details_pb2, status_pb2
 
 from coordinator_client import errors
 from coordinator_client._transport.ttl_errors import in_seconds
+from coordinator_common.refusals import BUSY_REASONS, Kind, kind_of
 from coordinator_common.statuses import Status
 from coordinator_common.tls import explain
 
@@ -87,12 +88,8 @@ _BY_REASON: dict[str, type[errors.RequestRefused]] = {
     "SESSION_EXISTS": errors.SessionExists,
     "CLUSTER_MISMATCH": errors.ClusterMismatch,
 }
-# The following reasons mean that the node is busy, not that the request is too large.
 OVERLOADED = "OVERLOADED"
 """The reason with which a node refuses calls while it has too much queued work."""
-_BUSY_REASONS = frozenset(
-    {OVERLOADED, "TOO_MANY_LOGINS", "TOO_MANY_MESSAGES", "TOO_MANY_PROPOSALS"}
-)
 _BY_CODE: dict[Code, type[errors.RequestRefused]] = {
     Code.INVALID_ARGUMENT: errors.InvalidArgument,
     Code.NOT_FOUND: errors.NotFound,
@@ -114,6 +111,12 @@ class Failure:
     metadata: Mapping[str, str] = field(default_factory=dict)
 
     @property
+    def kind(self) -> Kind | None:
+        """The kind of a refusal at a limit; None for any other failure."""
+        limited = self.code is Code.RESOURCE_EXHAUSTED or self.reason in BUSY_REASONS
+        return kind_of(self.message, self.reason) if limited else None
+
+    @property
     def surely_applied(self) -> bool:
         """Whether the request was applied although the call failed."""
         return self.metadata.get("applied") == "yes"
@@ -128,6 +131,8 @@ class Failure:
         if self.code is Code.UNAVAILABLE and not self.reason:
             return self.message.startswith(NEVER_SENT_PREFIXES)
         if self.code is Code.RESOURCE_EXHAUSTED:
+            if self.kind is Kind.NODE:  # A node refuses a stream before it reads any call from it.
+                return True
             return bool(self.reason) or self.message.startswith(TOO_LARGE_PREFIXES)
         return False
 
@@ -170,8 +175,8 @@ def _error_info(packed: bytes) -> error_details_pb2.ErrorInfo | None:
 
 
 def is_busy(failure: Failure) -> bool:
-    """Whether the node works, but has too much to do."""
-    return failure.reason in _BUSY_REASONS or failure.reason == _WINDOW_REASON
+    """Whether the node works, but can't take the request now."""
+    return failure.kind in (Kind.BUSY, Kind.NODE) or failure.reason == _WINDOW_REASON
 
 
 def most_helpful(earlier: Failure | None, last: Failure) -> Failure:
@@ -192,7 +197,7 @@ class Decision(enum.Enum):
     RAISE = "raise"
     """Raise the error: the request caused it, so every node would answer the same."""
     RETRY = "retry"
-    """Try other nodes until the deadline."""
+    """Try other nodes until the deadline, or until a `Detour` has found that none has room."""
     RETRY_FEW = "retry few"
     """Try other nodes, but make at most DEFECT_ATTEMPTS_MAX attempts, because the request may cause the failure."""
     LEAVE = "leave"
@@ -204,7 +209,7 @@ def decide(failure: Failure, *, safe: bool) -> Decision:
     again = safe or failure.surely_not_applied
     if failure.surely_applied:
         return Decision.RAISE
-    if failure.reason in _BUSY_REASONS and again:
+    if failure.kind in (Kind.BUSY, Kind.NODE) and again:
         return Decision.RETRY
     if failure.code in _TROUBLES:
         return Decision.RETRY if again else Decision.LEAVE
@@ -227,7 +232,7 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
     late = failure.code is Code.DEADLINE_EXCEEDED or failure.reason == "OUTCOME_UNKNOWN"
     if late and safe:
         return errors.DeadlineExceeded(message)
-    if failure.code in _TROUBLES or failure.reason in _BUSY_REASONS:
+    if failure.code in _TROUBLES or failure.kind is Kind.BUSY:
         if failure.reason == TLS_MISMATCH:
             return errors.TlsMismatch(message)
         return errors.Unavailable(message)

@@ -7,9 +7,11 @@ import pytest
 from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
-from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
+from coordinator.errors import RequestError
+from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError, failure
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.plugins.interface import STALE
+from coordinator.shares.quotas import exceeded
 from tests.support.ports import find_free_ports
 from tests.support.waiting import forever, until
 
@@ -28,6 +30,10 @@ async def scripted(*answers, count=2, probes="works"):
         match probes if is_probe else script.pop(0):
             case asyncio.Event() as released:
                 await released.wait()
+            case RequestError() as error:
+                return failure(error, request)
+            case "sheds":
+                return web.Response(status=503, headers={"Retry-After": "1"})
             case "has no leader":
                 return web.Response(text="0")
             case "breaks":
@@ -201,3 +207,39 @@ async def test_any_reply_ends_the_silence():
         assert nodes.silent
         await write(nodes)
         assert not nodes.silent
+
+
+FULL = exceeded("user", "ann", "watches", 5)
+TOO_FAST = exceeded("user", "ann", "writes_per_s", 5)
+
+
+@pytest.mark.parametrize(
+    ("answers", "status", "node_count"),
+    [
+        ((FULL, "works"), 200, 2),
+        ((FULL, FULL), 429, 2),
+        ((FULL, "refuses"), 429, 2),
+        (("refuses", FULL), 429, 2),
+        ((TOO_FAST, "works"), 200, 1),
+        (("sheds", "sheds", "works"), 200, 2),
+        ((exceeded("user", "ann", "writes_per_s", 0),), 429, 1),
+        ((exceeded("prefix", "/a", "keys", 5),), 429, 1),
+    ],
+)
+async def test_a_refusal_is_treated_by_its_kind(answers, status, node_count):
+    async with scripted(*answers, "works") as (nodes, seen):
+        assert (await write(nodes)).status == status
+        assert (len(seen), len({each.host for each in seen})) == (len(answers), node_count)
+        await write(nodes)
+        assert seen[-1].host == seen[0].host, "one caller's limit has moved the whole agent"
+
+
+@pytest.mark.parametrize(("answer", "status"), [(TOO_FAST, 429), ("sheds", 503)])
+async def test_the_wait_at_a_limit_ends(answer, status):
+    async with scripted(*[answer] * 9) as (nodes, _):
+        assert (await write(nodes, retry_s=0.05)).status == status
+
+
+async def test_a_change_of_acls_is_not_repeated_at_a_limit():
+    async with scripted(TOO_FAST, "works") as (nodes, _):
+        assert (await nodes.ask("PUT", "acl/token?", token="", repeatable=False)).status == 429

@@ -303,8 +303,8 @@ def test_a_watch_that_is_closed_while_it_starts_leaves_nothing_behind(
         subscriptions = other._subscription._stream._subscriptions
         closing = blocking.watch("/a")
 
-        def open_and_close() -> Any:
-            subscription = open_watch()
+        def open_and_close(detour) -> Any:
+            subscription = open_watch(detour)
             closing.close()  # as another thread may do
             return subscription
 
