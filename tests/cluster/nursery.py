@@ -45,16 +45,20 @@ def spawn(node: Node, nodes: Sequence[Node], how: Launch) -> tuple[int, str]:
     return start(launch.serve_arguments(node, nodes, how), node.log)
 
 
-def start(arguments: Sequence[str], log: Path, namespace: str = "") -> tuple[int, str]:
+def start(
+    arguments: Sequence[str], log: Path, namespace: str = "", socket_user: int = 0
+) -> tuple[int, str]:
     """Runs `coordinator` with these arguments; returns its pid and identity.
 
     `namespace` is the network namespace; if it is empty, the node uses the network of this program.
+    With `socket_user`, which needs root, routing rules see the node's sockets as those of that user id.
     """
     birth = {
         "arguments": arguments,
         "settings": {k: v for k, v in os.environ.items() if k.startswith(SETTING)},
         "log": str(log),
         "namespace": namespace,
+        "socket_user": socket_user,
     }
     with _lock:
         nursery = _nursery(next(_turns))
@@ -105,6 +109,8 @@ def main() -> None:
             birth = json.loads(line)
             if birth["namespace"]:
                 _enter(birth["namespace"])
+            if birth["socket_user"]:
+                _own_sockets_as(birth["socket_user"])
             become_node(birth["arguments"], birth["settings"], birth["log"])
     for pid, started in nodes.items():
         if started and launch.identity(pid) == started:
@@ -124,6 +130,14 @@ def _enter(namespace: str) -> None:
     with open(f"/run/netns/{namespace}") as file:
         if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), 0):
             raise OSError(ctypes.get_errno(), f"can't enter the network namespace {namespace}")
+
+
+def _own_sockets_as(user: int) -> None:
+    """Makes a user the owner of this process's new sockets and files. The process keeps root's rights."""
+    libc, set_securebits, no_setuid_fixup = ctypes.CDLL(None, use_errno=True), 28, 4
+    if libc.prctl(set_securebits, no_setuid_fixup, 0, 0, 0):
+        raise OSError(ctypes.get_errno(), "can't keep root's rights")
+    libc.setfsuid(user)
 
 
 def _leave(settings: dict[str, str], log: str) -> None:

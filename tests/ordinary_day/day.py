@@ -52,6 +52,8 @@ class Day(AsyncExitStack):
         """When each application's settings were changed."""
         self.webhook_statuses: list[int] = []
         """The errors with which the webhook's receiver answers its next requests."""
+        self.restartable = production.nodes
+        """The nodes without which the others are still a majority."""
         self._open = True
         self._work: set[asyncio.Task] = set()
         self._turns = cycle(production.nodes)

@@ -354,10 +354,14 @@ async def new_bundle_and_renewed_certificates(day: Day, random: Random) -> None:
         await all_nodes("a node shows its renewed certificate", shows_its_file)
 
 
+async def restart(day: Day, node: Process) -> None:
+    with day.judge.during(RESTART), day.judge.during(node.down):
+        await node.stop()
+        await node.start()
+
+
 @event(MACHINE)
 async def rolling_restart(day: Day, random: Random) -> None:
-    for node in random.sample(day.production.nodes, 3):
-        with day.judge.during(RESTART), day.judge.during(node.down):
-            await node.stop()
-            await node.start()
+    for node in random.sample(day.restartable, len(day.restartable)):
+        await restart(day, node)
         await asyncio.sleep(random.uniform(0, 3))

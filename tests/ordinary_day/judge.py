@@ -29,6 +29,7 @@ WRONG_PASSWORDS = "wrong passwords"
 UNTRUSTED_CLIENT = "a client of an untrusted authority"
 DEAD_TARGETS = "many checks that time out"
 SHORT_JOBS = "many TLS handshakes"
+BROKEN_LINK = "a broken link between two zones"
 
 
 class Judge:

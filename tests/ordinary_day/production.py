@@ -100,6 +100,7 @@ class Process:
         self.down = f"{name} is down"
         """The trigger that excuses failed calls to this process."""
         self.arguments: list[str] = []
+        self.socket_user = 0
         self.pid, self._identity = 0, ""
 
     @property
@@ -107,7 +108,9 @@ class Process:
         return bool(self._identity) and launch.identity(self.pid) == self._identity
 
     async def start(self) -> None:
-        self.pid, self._identity = await asyncio.to_thread(nursery.start, self.arguments, self.log)
+        self.pid, self._identity = await asyncio.to_thread(
+            nursery.start, self.arguments, self.log, socket_user=self.socket_user
+        )
         url = f"http://{self.gateways.get('http', self.gateways['consul'])}/readyz"
 
         async def ready() -> None:

@@ -11,6 +11,7 @@ import aiohttp
 
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.judge import (
+    BROKEN_LINK,
     DEAD_TARGETS,
     DELAY,
     DNS_FLOOD,
@@ -75,6 +76,7 @@ MESSAGES = {
     r"n\d is (cut off|behind)": (STARVATION, RESTART),
     "changed certificate files can't be used": (RENEWAL,),
     r"The disk of n\d": (STARVATION,),
+    "this node can't reach an instance|.* nothing was heard from it": (BROKEN_LINK,),
     "health checks wait": (DEAD_TARGETS,),
     "DNS answers are truncated": (DNS_FLOOD,),
     "a webhook (can't be delivered|tries a smaller request)": (RECEIVER_DOWN,),

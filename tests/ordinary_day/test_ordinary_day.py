@@ -21,8 +21,10 @@ from tests.ordinary_day.bystanders import BYSTANDERS
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.judge import Judge
 from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.network_faults import broken_link, dead_name_server
 from tests.ordinary_day.production import Production
 from tests.support.loopback import need_addresses
+from tests.support.name_servers import ran_in_namespace
 
 pytestmark = [
     pytest.mark.full,
@@ -60,8 +62,7 @@ async def live_through(day: Day, seed: int, duration_s: float) -> None:
             return
 
 
-@pytest.mark.parametrize("duration_s", FORMS)
-async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, duration_s):
+async def spend_day(tmp_path, monkeypatch, duration_s, *faults):
     need_addresses(*events.ADDRESSES, batch_jobs.NEIGHBOUR)
     # gRPC's own resolver would ask the machine's name server about `localhost`.
     monkeypatch.setenv("GRPC_DNS_RESOLVER", "native")
@@ -75,7 +76,7 @@ async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, dur
             day.background(judge.clock.run(lambda: [each.pid for each in production.processes]))
             day.background(judge.clock.measure_disk(tmp_path / "synced"))
             try:
-                for start in (safeguards.watch, *BYSTANDERS):
+                for start in (safeguards.watch, *BYSTANDERS, *faults):
                     await start(day)
                 await live_through(day, seed, duration_s)
             finally:
@@ -84,3 +85,17 @@ async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, dur
                 print(judge.note(f"{judge.calls.total()} calls succeeded; {starved}"))
     if judge.findings:
         pytest.fail(f"SEED={seed}\n{judge.report()}", pytrace=False)
+
+
+@pytest.mark.parametrize("duration_s", FORMS)
+async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, duration_s):
+    await spend_day(tmp_path, monkeypatch, duration_s)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("fault", [dead_name_server, broken_link])
+async def test_nobody_notices_a_network_fault(request, tmp_path, front_only, monkeypatch, fault):
+    if fault is broken_link and os.geteuid():
+        pytest.skip("can't create namespaces with several users")
+    if not ran_in_namespace(request):
+        await spend_day(tmp_path, monkeypatch, 0, fault)
