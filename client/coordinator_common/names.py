@@ -237,7 +237,7 @@ class Names:
         return name is not None and name.queued
 
     def recent(self) -> list[Outcome]:
-        """Returns the latest lookup of each name. One that is under way counts once it is the slower one."""
+        """Returns each name's last finished lookup, or the one under way if that has already taken longer."""
         now = time.monotonic()
         with self._lock:
             names = list(self._names.values())
@@ -292,6 +292,11 @@ class Names:
                     return
                 name = self._queue.popleft()
                 name.queued = False
+
+
+def all_recent() -> list[Outcome]:
+    """Returns the latest lookups of all instances of `Names` in this process."""
+    return [each for names in list(_instances) for each in names.recent()]
 
 
 def _after_fork() -> None:

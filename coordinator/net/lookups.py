@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Callable, Iterable
 
 from coordinator.net.naming import split_address
-from coordinator_common.names import NAMES, Outcome, _instances
+from coordinator_common.names import NAMES, Outcome, all_recent
 
 PROBE_S, POLL_S = 1.0, 0.01
 SLOW_S = 0.9
@@ -46,8 +46,7 @@ class Lookups:
         # don't exist, say nothing about the resolver.
         troubled = {
             each.host: each.took_s >= SLOW_S or (bool(each.failure) and not each.absent)
-            for names in list(_instances)
-            for each in names.recent()
+            for each in all_recent()
             if each.age_s < RECENT_S
         }
         if (count := sum(troubled.values())) > max(1, len(troubled) / 2):

@@ -30,7 +30,7 @@ from tests.support.company import EXPIRED, FUTURE, Issued, install
 MACHINE = "the machine"
 """Is used by the events that need much CPU time, or all nodes. Together, they would starve two cores."""
 ADDRESSES = ("127.0.0.2", "127.0.0.3")
-CHECK_S = 10
+CHECK_S = PROBE_TIMEOUT_S = 10
 CHECK = {"Interval": f"{CHECK_S}s", "DeregisterCriticalServiceAfter": "1m"}
 EVENTS: list[Event] = []
 
@@ -137,6 +137,11 @@ async def lock_holders_die_during_a_rollout(day: Day, random: Random) -> None:
 # The nodes probe instances.
 
 
+def detour_s(day: Day) -> float:
+    """Returns how much later a check may pass. Behind a broken link, the run under way and the next one time out."""
+    return 2 * PROBE_TIMEOUT_S if day.judge.lasts(judge.BROKEN_LINK) else 0
+
+
 @event("printer")
 async def reboots_that_nearly_outlast_the_critical_timeout(day: Day, random: Random) -> None:
     async def reboot(id: str) -> None:
@@ -144,13 +149,13 @@ async def reboots_that_nearly_outlast_the_critical_timeout(day: Day, random: Ran
             return 200 if life in day.model.living("printer") else 503
 
         port = await day.serve(answer)
-        life = day.model.begin("printer", port, within_s=CHECK_S)
+        life = day.model.begin("printer", port, within_s=CHECK_S + detour_s(day))
         await register(day, "printer", id, port, **CHECK)
         await day.until_listed(life)
         day.model.end(life, 2 * CHECK_S)
         await day.until_gone(life)
         await asyncio.sleep(55)
-        life = day.model.begin("printer", port, within_s=1)
+        life = day.model.begin("printer", port, within_s=1 + detour_s(day))
         await register(day, "printer", id, port, **CHECK)
         await asyncio.gather(day.until_listed(life), asyncio.sleep(7))
         day.model.end(life)
@@ -170,7 +175,7 @@ async def start_beside_a_thousand_dead_instances(day: Day, random: Random) -> No
         life, port = None, await day.serve(answer)
         await register(day, "reports", id, port, **CHECK)
         await asyncio.sleep(3)
-        life = day.model.begin("reports", port, within_s=1)
+        life = day.model.begin("reports", port, within_s=1 + detour_s(day))
         await day.until_listed(life)
         await asyncio.sleep(3)
         day.model.end(life)
