@@ -28,6 +28,7 @@ from coordinator_client._sync.flag_edits import (
     find_flag,
     replace_flag,
     switch_flag,
+    value_in_use,
 )
 from coordinator_client._sync.flag_schedules import why_stopped
 from coordinator_client.errors import (
@@ -140,6 +141,7 @@ def show_written(
     stays_off: bool = False,
     gets: str = "",
     reduced: str = "",
+    dropped: tuple[str, ...] = (),
 ) -> None:
     """Prints the result of a write.
 
@@ -148,7 +150,12 @@ def show_written(
     the `on` variant away from some users.
     """
     printer = options().printer
-    details = {"stopped": stopped, "switched_off": stays_off, "gets": gets or reduced}
+    details = {
+        "stopped": stopped,
+        "switched_off": stays_off,
+        "gets": gets or reduced,
+        "dropped": list(dropped),
+    }
     document = {"flag": name, "revision": revision} | {k: v for k, v in details.items() if v}
     printer.result(document, f"{name}  revision {revision}")
     if printer.as_json:
@@ -160,7 +167,7 @@ def show_written(
     elif reduced:
         printer.line(reduced_notice(name, reduced))
     if stays_off:
-        printer.line(stays_off_notice(name))
+        printer.line(stays_off_notice(name, dropped))
 
 
 @flag.command("list")
@@ -254,7 +261,8 @@ def put(name: str, definition: str | None) -> None:
     If the flag was switched off, it stays off. If the scheduled increases of its rollout percentage were stopped, they
     restart only if DEFINITION has a different schedule.
 
-    Both safeguards need the right to read the flag. Without it, a new definition can switch the flag on again.
+    A flag that is switched off stores no steps and no state DISABLED. The command says so, or is refused if you may not
+    read the flag.
 
     DEFINITION also overwrites anything that you set earlier with `flag on` or `flag rollout`. The command tells you if
     some users lose the `on` variant as a result.
@@ -280,7 +288,14 @@ def put(name: str, definition: str | None) -> None:
             result, kept, gets, session = replace_flag(client, name, document, keep_session=True)
             report_session(result.key, session)
             stopped = kept.stopped or why_stopped(client, name, kept.value, result.revision)
-            show_written(name, result.revision, stopped, stays_off=kept.stays_off, reduced=gets)
+            show_written(
+                name,
+                result.revision,
+                stopped,
+                stays_off=kept.stays_off,
+                reduced=gets,
+                dropped=kept.dropped,
+            )
 
 
 @flag.command("on", short_help="Switches a flag on.")
@@ -449,7 +464,8 @@ def import_flags(file: BinaryIO) -> None:
     Existing flags with the same names are replaced, but a flag that was switched off stays off. If the scheduled
     increases of a flag's rollout percentage were stopped, importing the same schedule does not restart them.
 
-    Both safeguards need the right to read the flag. Without it, a new definition can switch the flag on again.
+    A flag that is switched off stores no steps and no state DISABLED. The command says so, or is refused if you may not
+    read the flag.
 
     Parts of the file that are not imported are listed on standard error.
     """
@@ -459,10 +475,10 @@ def import_flags(file: BinaryIO) -> None:
         raise InvalidArgument(str(fault)) from None
     with options().connect() as client:
         written = replace_flags(client, found.flags)
-    kept_off, stopped, reduced = [], {}, {}
+    kept_off, stopped, reduced = {}, {}, {}
     for name, (kv, kept) in written.items():
         if kept.stays_off:
-            kept_off.append(name)
+            kept_off[name] = kept.dropped
         if kept.stopped:
             stopped[name] = kept.stopped
         elif kv is not None and (gets := gets_if_reduced(kv.value, kept.value)):
@@ -472,15 +488,16 @@ def import_flags(file: BinaryIO) -> None:
     if printer.as_json:
         details = {
             "left_out": found.left_out,
-            "switched_off": kept_off,
+            "switched_off": list(kept_off),
+            "dropped": {name: list(fields) for name, fields in kept_off.items() if fields},
             "stopped": stopped,
             "gets": reduced,
         }
         printer.json({"written": len(written)} | {k: v for k, v in details.items() if v})
     else:
         printer.line(f"wrote {len(written)} flags")
-        for name in kept_off:
-            printer.line(stays_off_notice(name))
+        for name, dropped in kept_off.items():
+            printer.line(stays_off_notice(name, dropped))
         for name, reason in stopped.items():
             printer.line(stop_notice(name, reason))
         for name, gets in reduced.items():
@@ -500,7 +517,7 @@ def replace_flags(
             puts = []
             for name in list(flags)[written:]:
                 kv = present.get(key := (ROOT + name).encode())
-                before = b"" if kv is None else kv.value
+                before = b"" if kv is None else value_in_use(client, kv)
                 kept = checked(name, msgspec.to_builtins(flags[name]), before)
                 puts.append(Put(key, kept.value, None if kv is None else kv.session))
                 values[name] = kv, kept

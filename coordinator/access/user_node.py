@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from coordinator.access import tokens
+from coordinator.access import flag_switches, tokens
 from coordinator.access.changes import (
     change,
     change_of_keys,
@@ -78,6 +78,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.consul.sessions import acting_in
+from coordinator.state.cut_reads import WholeReads
 from coordinator.state.describing import describe
 from coordinator.state.description import Description, Proposer
 from coordinator.state.model import (
@@ -91,11 +92,12 @@ from coordinator.state.model import (
     Session,
 )
 from coordinator.state.past import Change
-from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
+from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, Result, TxnResult
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import bounds
 from coordinator.state.znodes.reads import Znodes
 from coordinator_common.diagnosis.facts import Examination
+from coordinator_common.flags.table import PREFIX as FLAGS
 from coordinator_common.revoked import ROOT as REVOKED
 
 ValueT = TypeVar("ValueT")
@@ -378,6 +380,20 @@ class UserNode:
         return await self.offer(command, deadline)
 
     def offer(self, command: ClientCommand, deadline: float) -> asyncio.Future[Outcome]:
+        if (
+            type(command) is Write
+            and (type(op := command.op) is not Put or op.key.startswith(FLAGS))
+            and (puts := flag_switches.blind_puts(op, self.rights))
+        ):
+            self._authorise(command)
+            offer = partial(self._offer, deadline=deadline)
+            # The write goes on if its caller leaves, because it may have to put a switch back.
+            return asyncio.shield(
+                flag_switches.write_blindly(self._node, self._user, command, puts, offer, deadline)
+            )
+        return self._offer(command, deadline)
+
+    def _offer(self, command: ClientCommand, deadline: float) -> asyncio.Future[Outcome]:
         if type(command) is Write and self.rights.root:
             authored = Write(command.op, command.request, self._user) if self._user else command
             if type(op := command.op) is Put and op.key.startswith(REVOKED):
@@ -767,6 +783,17 @@ class UserState:
         self._user.require(Range(selector))
         return self._node.state.sequence_counters(selector, limit)
 
+    def try_out(self, op: Op, size_bytes_max: int) -> tuple[Result, WholeReads | None]:
+        self._user.require(op)
+        return self._node.state.try_out(op, size_bytes_max)
+
+    def whole_reads(self, op: Op, outcome: Outcome, size_bytes_max: int) -> WholeReads | None:
+        self._user.require(op)
+        return self._node.state.whole_reads(op, outcome, size_bytes_max)
+
+    def has_result(self, request: RequestId) -> bool:
+        return self._owns(request) and self._node.state.has_result(request)
+
     def evaluate(self, txn: Txn) -> TxnResult | Failure:
         self._user.require(txn)
         return self._node.state.evaluate(txn)
@@ -835,9 +862,11 @@ class UserState:
         return self._node.state.sessions_of(author, start_after) if own else iter(())
 
     def foresee(self, request: RequestId) -> Failure | None:
+        return self._node.state.foresee(request) if self._owns(request) else None
+
+    def _owns(self, request: RequestId) -> bool:
         session = self._node.state.session(request.session)
-        own = session is not None and session.author in ("", self._user.user)
-        return self._node.state.foresee(request) if own else None
+        return session is not None and session.author in ("", self._user.user)
 
     # --- numbers that reveal nothing about single keys --------------------------------------------------
 

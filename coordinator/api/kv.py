@@ -27,6 +27,7 @@ from coordinator.net.rpc import (
     deadline_of,
 )
 from coordinator.node.interface import Node
+from coordinator.node.serving import whole_replies
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.key_history import list_versions
 from coordinator.node.serving.numbered_writes import check_window
@@ -176,12 +177,13 @@ class KVService:
         """Deletes one or more keys."""
         self._convert.check_size(request)
         op = self._convert.delete(request)
-        return self._offer(call, Write(op, self._convert.request_id(request, request.request)))
+        return self._offer_whole(
+            call, Write(op, self._convert.request_id(request, request.request))
+        )
 
     def _finish_delete(self, outcome: Outcome) -> kv_pb2.DeleteRangeResponse:
         result = _result_of(outcome)
         assert isinstance(result, DeleteResult)
-        check_reply(self._node.limits, result)
         header = render.header(self._node, outcome.revision, nonce=outcome.nonce)
         return render.delete_response(result, header)
 
@@ -198,14 +200,13 @@ class KVService:
             return self._wait(call, _Read(txn, request))
         if request.local:
             raise invalid("local", "is only for transactions that do not write")
-        return self._offer(call, Write(txn, request_id))
+        return self._offer_whole(call, Write(txn, request_id))
 
     def _finish_txn(self, finished: Outcome | _Read[Txn]) -> Message:
         node = self._node
         if isinstance(finished, Outcome):
             result = _result_of(finished)
             assert isinstance(result, TxnResult)
-            check_reply(self._node.limits, result)
             return render.encoded_txn_response(
                 result, render.encoded_header(node, finished.revision, nonce=finished.nonce)
             )
@@ -255,6 +256,10 @@ class KVService:
         page = await measure(self._node, request)
         page.header.CopyFrom(render.header(self._node, local=request.local))
         return page
+
+    def _offer_whole(self, call: Call, write: Write) -> Awaitable[Outcome]:
+        check_window(self._node, write.request)
+        return whole_replies.offer(self._node, write, self._deadline(call))
 
     def _offer(self, call: Call, command: Write | Compact) -> asyncio.Future[Outcome]:
         check_window(self._node, command.request)

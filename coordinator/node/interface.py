@@ -32,10 +32,11 @@ from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool, Shares
 from coordinator.state.accounts import Accounts, Concerned
-from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn, Write
+from coordinator.state.commands import ClientCommand, Op, Range, RequestId, Selector, Txn, Write
+from coordinator.state.cut_reads import WholeReads
 from coordinator.state.model import SYSTEM, Batch, Cause, EndedTtl, KeyValue, Session
 from coordinator.state.past import Change
-from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
+from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, Result, TxnResult
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.znodes.reads import Znodes
 from coordinator_common.diagnosis.facts import Examination
@@ -157,6 +158,12 @@ class State(Protocol):
     ) -> RangeResult | Failure: ...
 
     def sequence_counters(self, selector: Selector, limit: int) -> list[tuple[bytes, int]]: ...
+
+    def try_out(self, op: Op, size_bytes_max: int) -> tuple[Result, WholeReads | None]: ...
+
+    def whole_reads(self, op: Op, outcome: Outcome, size_bytes_max: int) -> WholeReads | None: ...
+
+    def has_result(self, request: RequestId) -> bool: ...
 
     def evaluate(self, txn: Txn) -> TxnResult | Failure: ...
 

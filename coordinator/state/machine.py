@@ -19,6 +19,7 @@ import msgspec
 from coordinator.state import (
     commands,
     counters,
+    cut_reads,
     former_rights,
     former_sessions,
     revision_jump,
@@ -61,6 +62,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.consul import sessions as consul_sessions
 from coordinator.state.consul.entries import EntryTransaction
+from coordinator.state.cut_reads import WholeReads
 from coordinator.state.describing import describe
 from coordinator.state.description import Description
 from coordinator.state.digest import DigestParts
@@ -370,6 +372,27 @@ class StateMachine:
         result = transaction.txn(txn)
         assert not transaction.changed, "a transaction that writes must go through the log"
         return result
+
+    def try_out(self, op: Op, size_bytes_max: int) -> tuple[Result, WholeReads | None]:
+        """Returns the result that a write would have now, and its `whole_reads`. Changes nothing."""
+        if isinstance(op, Txn) and nests_too_deep(op):
+            return UNDECODABLE, {}
+        transaction = self._transaction(op, None)
+        result = transaction.run(op)
+        steps = list(cut_reads.steps_of(op, result))
+        return result, cut_reads.complete(
+            self._keyspace, steps, self.revision, transaction.get, size_bytes_max
+        )
+
+    def whole_reads(self, op: Op, outcome: Outcome, size_bytes_max: int) -> WholeReads | None:
+        """Repeats the cut reads of an applied write in history; see `cut_reads.complete`."""
+        after = self._keyspace.at(outcome.revision)
+        if isinstance(after, Failure):
+            return None
+        steps = list(cut_reads.steps_of(op, outcome.result))
+        return cut_reads.complete(
+            self._keyspace, steps, outcome.revision - 1, after.get, size_bytes_max
+        )
 
     def batches(self, first_revision: int, limit: int) -> Sequence[Batch] | Failure:
         """Returns history from a revision on, at most `limit` batches; a Failure if that revision was compacted."""

@@ -13,6 +13,7 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
+from coordinator.access.flag_switches import removes_switch
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.account_texts import TEXTS, is_missing
@@ -62,6 +63,7 @@ TEXT_LEFT_OUT = (
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
 _LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
 _IN_SESSION = "the existing key belongs to a session, or has a TTL: delete it first"
+_SWITCHED_OFF = "the flag is switched off: use `coordctl flag put`, or `coordctl flag on` first"
 _OLD_VERSION = (
     "ACLs, kinds of znodes and sequence counters can be written when the upgrade is finalized: "
     "see `coordctl status`"
@@ -402,6 +404,9 @@ class Plan:
         conflict = self._conflict(change, now)
         if conflict is not None and not same:
             return conflict
+        # `coordctl undo` makes exact changes, and may undo a `flag off`.
+        if now and not change.exact and removes_switch(now, wanted.value) and self._may_read(key):
+            raise Refused(_SWITCHED_OFF)
         put = self._checked_put(change, now, wanted)
         author, put = guards.authored(self._store, self._user, put, owner)
         if self._needs_compare(change, now, saved):

@@ -281,8 +281,8 @@ MUTATIONS = [
     Mutation(
         "a-full-window-is-told-only-to-its-owner",
         "coordinator/access/user_node.py",
-        'own = session is not None and session.author in ("", self._user.user)',
-        "own = session is not None",
+        'return session is not None and session.author in ("", self._user.user)',
+        "return session is not None",
         "tests/unit/access/test_audit.py::test_only_its_owner_learns_that_a_session_keeps_too_many_results",
     ),
 ]

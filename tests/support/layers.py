@@ -27,14 +27,14 @@ NODE = (
     "node.interface node.serving node.channels node.health.ages node.health.clock node.health.freshness "
     "node.health.load "
     "node.health.polls node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
-    "state.commands state.model state.results state.stamp_time state.znodes"
+    "state.commands state.cut_reads state.model state.results state.stamp_time state.znodes"
 )
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
     "errors thresholds settings.core net.dead_peers net.naming net.rpc plugins.interface http_framework "
     "net.http.statuses access.stale_refusals access.opened access.user_node access.user_catalog work "
-    f"catalog node.messages state.accounts state.past state.view {NODE}"
+    f"access.flag_switches catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
 
@@ -89,7 +89,7 @@ PACKAGES = {
         "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
         "argon2 msgspec coordinator_common.diagnosis.facts coordinator_common.printing "
-        "coordinator_common.quota_keys "
+        "coordinator_common.flags coordinator_common.quota_keys "
         "coordinator_common.revoked",
     ),
     "catalog": allow(

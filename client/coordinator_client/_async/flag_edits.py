@@ -29,7 +29,7 @@ from coordinator_common.flags.switch import (
     switch_off,
     switch_on,
 )
-from coordinator_common.flags.table import FlagTable
+from coordinator_common.flags.table import FlagTable, name_of
 from coordinator_common.logs import log as _log
 
 ATTEMPTS_MAX = 30
@@ -81,7 +81,7 @@ async def replace_flag(
 
     If the user may read the flag, the stored value can differ from the definition in two ways. A flag that was switched
     off stays off. A rollout schedule (the timed steps that raise the percentage of users) that was stopped stays
-    stopped.
+    stopped. For other users, the cluster sees to both.
     """
     new, key = checked(name, document), ROOT + name
     for attempt in range(ATTEMPTS_MAX):
@@ -89,7 +89,7 @@ async def replace_flag(
             kv = await keys.get(key)
         except errors.PermissionDenied:
             return Replaced(await keys.put(key, new.value), new)
-        kept = new if kv is None else checked(name, document, kv.value)
+        kept = new if kv is None else checked(name, document, await value_in_use(keys, kv))
         gets = "" if kv is None else gets_if_reduced(kv.value, kept.value)
         session = kv.session if kv is not None and keep_session else 0
         if attempt and kv is not None and (kv.value, kv.session) == (kept.value, session):
@@ -98,6 +98,21 @@ async def replace_flag(
         if revision := await _put_if_unchanged(keys, kv, Put(key, kept.value, session)):
             return Replaced(PutResult(key.encode(), revision), kept, gets, session)
     raise errors.InvalidArgument(f"others keep changing flag {name}: try again")
+
+
+async def value_in_use(keys: KeySpace, kv: KeyValue) -> bytes:
+    """Returns the definition that programs use for a flag: the key's value, or its last valid one."""
+    table = await _table_of(keys, kv)
+    record = table.records.get(name_of(kv.key), kv)
+    return record.value if record.create_revision == kv.create_revision else kv.value
+
+
+async def _table_of(keys: KeySpace, kv: KeyValue) -> FlagTable[KeyValue]:
+    table = FlagTable[KeyValue]()
+    table.put(kv)
+    for name in table.lost():
+        table.restore(name, [each.kv for each in await keys.history(kv.key) if not each.deleted])
+    return table
 
 
 async def _put_if_unchanged(keys: KeySpace, before: KeyValue | None, put: Put) -> int | None:
@@ -120,9 +135,9 @@ async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Pu
     Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
     the scheduled steps of its rollout will not be taken. Otherwise it warns if users lose the on variant.
     """
-    result, (value, stays_off, stopped), gets, _ = await replace_flag(keys, name, document)
+    result, (value, stays_off, stopped, dropped), gets, _ = await replace_flag(keys, name, document)
     if stays_off:
-        _log.warning(stays_off_notice(name))
+        _log.warning(stays_off_notice(name, dropped))
     if reason := stopped or await why_stopped(keys, name, value, result.revision):
         _log.warning(stop_notice(name, reason))
     elif gets:
@@ -138,10 +153,7 @@ async def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], Key
     kv = await keys.get(ROOT + name)
     if kv is None:
         raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
-    table = FlagTable[KeyValue]()
-    table.put(kv)
-    if table.lost():
-        table.restore(name, [each.kv for each in await keys.history(kv.key) if not each.deleted])
+    table = await _table_of(keys, kv)
     if name not in table.flags:
         raise errors.InvalidArgument(f"flag {name} has no valid definition: {table.faults[name]}")
     return table, kv

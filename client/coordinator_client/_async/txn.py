@@ -58,6 +58,9 @@ class Txn(io.LoopBound):
         larger transaction, with as many keys as the setting `import_keys_max` permits. A bulk transaction may only
         compare, put and delete single keys. Raises OutcomeUnknown if the transaction writes and its answer was lost.
         Also raises SessionNotFound, InvalidArgument or LimitExceeded.
+
+        The ranges of a transaction return 3 MiB in total, and then set `more`. If that would cut short a range within
+        which the transaction changes keys, it raises LimitExceeded and changes nothing.
         """
         nested = Nested(self._when, self._then, self._otherwise)
         request = nested.message()

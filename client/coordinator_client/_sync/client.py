@@ -503,7 +503,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         cluster removes those steps, and this call logs a warning.
 
         A flag that was switched off with `switch_flag` stays off, whatever the new definition says, and this call then
-        logs a warning. That needs the right to read the flag; without it, the new definition can switch the flag on.
+        logs a warning, which names the fields that were not stored. A user who may not read the flag gets no warning,
+        but InvalidArgument if a field would be lost.
 
         The call also warns if the new definition turns the feature off for users who had it. That happens, for example,
         if somebody has switched the flag on, and the definition's default is off.

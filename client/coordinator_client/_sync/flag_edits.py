@@ -31,7 +31,7 @@ from coordinator_common.flags.switch import (
     switch_off,
     switch_on,
 )
-from coordinator_common.flags.table import FlagTable
+from coordinator_common.flags.table import FlagTable, name_of
 from coordinator_common.logs import log as _log
 
 ATTEMPTS_MAX = 30
@@ -84,7 +84,7 @@ def replace_flag(
 
     If the user may read the flag, the stored value can differ from the definition in two ways. A flag that was switched
     off stays off. A rollout schedule (the timed steps that raise the percentage of users) that was stopped stays
-    stopped.
+    stopped. For other users, the cluster sees to both.
     """
     new, key = checked(name, document), ROOT + name
     for attempt in range(ATTEMPTS_MAX):
@@ -93,7 +93,7 @@ def replace_flag(
         except errors.PermissionDenied:
             signals.pass_on()
             return Replaced(keys.put(key, new.value), new)
-        kept = new if kv is None else checked(name, document, kv.value)
+        kept = new if kv is None else checked(name, document, value_in_use(keys, kv))
         gets = "" if kv is None else gets_if_reduced(kv.value, kept.value)
         session = kv.session if kv is not None and keep_session else 0
         if attempt and kv is not None and (kv.value, kv.session) == (kept.value, session):
@@ -102,6 +102,21 @@ def replace_flag(
         if revision := _put_if_unchanged(keys, kv, Put(key, kept.value, session)):
             return Replaced(PutResult(key.encode(), revision), kept, gets, session)
     raise errors.InvalidArgument(f"others keep changing flag {name}: try again")
+
+
+def value_in_use(keys: KeySpace, kv: KeyValue) -> bytes:
+    """Returns the definition that programs use for a flag: the key's value, or its last valid one."""
+    table = _table_of(keys, kv)
+    record = table.records.get(name_of(kv.key), kv)
+    return record.value if record.create_revision == kv.create_revision else kv.value
+
+
+def _table_of(keys: KeySpace, kv: KeyValue) -> FlagTable[KeyValue]:
+    table = FlagTable[KeyValue]()
+    table.put(kv)
+    for name in table.lost():
+        table.restore(name, [each.kv for each in keys.history(kv.key) if not each.deleted])
+    return table
 
 
 def _put_if_unchanged(keys: KeySpace, before: KeyValue | None, put: Put) -> int | None:
@@ -125,9 +140,9 @@ def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResul
     Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
     the scheduled steps of its rollout will not be taken. Otherwise it warns if users lose the on variant.
     """
-    result, (value, stays_off, stopped), gets, _ = replace_flag(keys, name, document)
+    result, (value, stays_off, stopped, dropped), gets, _ = replace_flag(keys, name, document)
     if stays_off:
-        _log.warning(stays_off_notice(name))
+        _log.warning(stays_off_notice(name, dropped))
     if reason := stopped or why_stopped(keys, name, value, result.revision):
         _log.warning(stop_notice(name, reason))
     elif gets:
@@ -143,10 +158,7 @@ def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], KeyValue]
     kv = keys.get(ROOT + name)
     if kv is None:
         raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
-    table = FlagTable[KeyValue]()
-    table.put(kv)
-    if table.lost():
-        table.restore(name, [each.kv for each in keys.history(kv.key) if not each.deleted])
+    table = _table_of(keys, kv)
     if name not in table.flags:
         raise errors.InvalidArgument(f"flag {name} has no valid definition: {table.faults[name]}")
     return table, kv

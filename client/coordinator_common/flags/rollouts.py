@@ -24,7 +24,7 @@ from coordinator_common.flags.definitions import (
     write,
 )
 from coordinator_common.flags.faults import Fault
-from coordinator_common.flags.switch import keep_off, switched_off
+from coordinator_common.flags.switch import dropped_by_switch, keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
 """How many versions of a flag's history `overruled` needs. A schedule writes one version for each step."""
@@ -151,6 +151,8 @@ class Replacement(NamedTuple):
     stays_off: bool = False
     stopped: str = ""
     """Why the rollout does not continue as the submitted definition says. It is empty if the rollout does."""
+    dropped: tuple[str, ...] = ()
+    """The fields of the submitted definition that are not stored, because the flag is switched off."""
 
 
 def has_decisions(value: bytes) -> bool:
@@ -177,7 +179,9 @@ def replacing(before: bytes, value: bytes) -> Replacement:
     if new.rollout and kept.rollout and kept.rollout != new.rollout:
         held = new.rollout.steps or new.rollout.percent != kept.rollout.percent
         stopped = kept.rollout.stopped if held else why_steps_ended(old, kept)
-    return Replacement(write(keep_off(old, kept)), switched_off(old) is not None, stopped)
+    off = switched_off(old) is not None
+    dropped = dropped_by_switch(new) if off else ()
+    return Replacement(write(keep_off(old, kept)), off, stopped, dropped)
 
 
 def why_steps_ended(before: Definition | None, after: Definition) -> str:

@@ -127,9 +127,24 @@ def keep_off(before: Definition, definition: Definition) -> Definition:
     return switch_off(definition, variant)
 
 
-def stays_off_notice(name: str) -> str:
+def dropped_by_switch(definition: Definition) -> tuple[str, ...]:
+    """Returns the fields of a definition that `keep_off` discards, and that `switch_on` does not bring back."""
+    on, off = variant_for(definition, on=True), variant_for(definition, on=False)
+    other_default = definition.default_variant not in (None, on, off)
+    dropped = {
+        f"state {DISABLED}": definition.state == DISABLED,
+        "rollout.steps": definition.rollout and definition.rollout.steps,
+        "defaultVariant": _is_plain(definition) and on and off and other_default,
+    }
+    return tuple(field for field, lost in dropped.items() if lost)
+
+
+def stays_off_notice(name: str, dropped: tuple[str, ...] = ()) -> str:
     """Returns the notice for a person who has changed a flag that is switched off."""
-    return f"flag {name} stays switched off; the change applies after `coordctl flag on`"
+    notice = f"flag {name} stays switched off; the change applies after `coordctl flag on`"
+    if dropped:
+        notice += f". It was stored without its {' and '.join(dropped)}"
+    return notice
 
 
 def gets_if_reduced(before: bytes, value: bytes) -> str:

@@ -16,6 +16,7 @@ import msgspec
 import structlog
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.flag_switches import value_if_off
 from coordinator.access.user_node import UserNode
 from coordinator.audit.entries import format_time
 from coordinator.errors import RequestError, Status, too_large
@@ -76,7 +77,6 @@ from coordinator_common.flags.flagd import write_flagd
 from coordinator_common.flags.rollouts import (
     Replacement,
     active,
-    has_decisions,
     keep_stopped,
     metric_fault,
     replacing,
@@ -335,6 +335,13 @@ class WrittenFlag(Written, kw_only=True):
     ) = UNSET
     switched_off: SwitchedOff | UnsetType = UNSET
     gets: Gets | UnsetType = UNSET
+    dropped: (
+        Annotated[
+            list[str],
+            Meta(description="The fields that were not stored, because the flag is switched off."),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class ImportedFlags(Struct, kw_only=True):
@@ -356,6 +363,13 @@ class ImportedFlags(Struct, kw_only=True):
             Meta(
                 description="The imported flags that were switched off before the import, and stay off."
             ),
+        ]
+        | UnsetType
+    ) = UNSET
+    dropped: (
+        Annotated[
+            dict[str, list[str]],
+            Meta(description="The fields that were not stored, for each flag that stays off."),
         ]
         | UnsetType
     ) = UNSET
@@ -533,6 +547,7 @@ class FlagApi:
             raise _busy()
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
         written.switched_off = kept.stays_off or UNSET
+        written.dropped = list(kept.dropped) or UNSET
         written.gets = (await _reduced(call, before, {query.key: kept})).get(query.key, UNSET)
         written.stopped = (
             kept.stopped or await self._why_stopped(call, query, written.revision) or UNSET
@@ -638,16 +653,21 @@ class FlagApi:
         Raises RequestError.
         """
         kv = self._node.state.get(key_of(name))
-        if kv is None or not has_decisions(kv.value):
+        if kv is None:
             return Replacement(value)
         call.node.require(Put(kv.key, b""))
-        await TimeSlicer(call.node.user).pause()
+        slicer = TimeSlicer(call.node.user)
+        await slicer.pause()
+        before = await value_if_off(self._node, kv.key, slicer) or kv.value
         try:
-            kept = replacing(kv.value, value)
+            kept = replacing(before, value)
             if kept.value != value:
                 await _checked(call, name, definitions.document_of(definitions.read(kept.value)))
         except Fault as fault:
-            raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
+            # The fault names a variant of the stored definition.
+            hidden = "it is switched off: keep its variants, or switch it on first"
+            why = fault if _readable(call, kv.key) else hidden
+            raise jobs.invalid_flag(Fault(f"flag {name}: {why}")) from None
         if kept.stopped and not _readable(call, kv.key):
             # The caller may not read the flag, so hide why the schedule was stopped. The reason could reveal a service
             # or metric that the flag's definition names.
@@ -803,6 +823,8 @@ class FlagApi:
             deleted=0,
             left_out=left_out or UNSET,
             switched_off=[name for name, each in kept.items() if each.stays_off] or UNSET,
+            dropped={name: list(each.dropped) for name, each in kept.items() if each.dropped}
+            or UNSET,
             stopped={name: each.stopped for name, each in kept.items() if each.stopped} or UNSET,
             gets=await _reduced(call, before, kept) or UNSET,
         )

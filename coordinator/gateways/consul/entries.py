@@ -73,10 +73,13 @@ class Entries:
         return LongList(kvs, self.entry_of, checked_size(kvs))
 
 
-def checked_size(kvs: Sequence[KeyValue]) -> int:
-    """Returns the estimated size of `kvs` in a reply. Raises ConsulError if they exceed the size limit."""
+def checked_size(kvs: Sequence[KeyValue], *, written: bool = False) -> int:
+    """Returns the estimated size of `kvs` in a reply. Raises ConsulError if they exceed the size limit.
+
+    `written` marks the reply to a write, whose size was checked before the write was made.
+    """
     size = sum([len(kv.key) + len(kv.value) for kv in kvs])
-    if size > LIST_SIZE_BYTES_MAX:
+    if size > LIST_SIZE_BYTES_MAX and not written:
         raise ConsulError(
             413, f"The reply would exceed {size_text(LIST_SIZE_BYTES_MAX)}: read fewer keys"
         )

@@ -7,12 +7,20 @@ from typing import Annotated, Any
 import msgspec
 from aiohttp import web
 
+from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import LongList
 from coordinator.gateways.consul.calls import NUMBER_MAX, Call, Route, reply
 from coordinator.gateways.consul.documents import Document
-from coordinator.gateways.consul.entries import Entries, checked_size, no_session, quoted
+from coordinator.gateways.consul.entries import (
+    LIST_SIZE_BYTES_MAX,
+    Entries,
+    checked_size,
+    no_session,
+    quoted,
+)
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.session_ids import session_in, uuid_of
+from coordinator.node.serving import whole_replies
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
     EntryDelete,
@@ -22,6 +30,7 @@ from coordinator.state.commands import (
     Selector,
     Verb,
     Write,
+    writes,
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import EntriesResult, Failure, Problem, Result
@@ -89,7 +98,8 @@ async def txn(call: Call) -> web.Response:
     if mistakes:
         return _rolled_back(mistakes)
     entries = Entries(call)
-    result = await _run(call, EntryTxn((), tuple(_step(entries, each) for each in operations)))
+    whole = EntryTxn((), tuple(_step(entries, each) for each in operations))
+    result = await _run(call, whole)
     if result.problems:
         # As in Consul, if any operation fails because of a lock delay, report only those failures.
         delayed = [each for each in result.problems if each[1] is Problem.DELAYED]
@@ -108,7 +118,8 @@ async def txn(call: Call) -> web.Response:
         else:
             found += (msgspec.structs.replace(kv, value=b"") for kv in response.kvs)
     around = b'{"Results":[', b'],"Errors":null}'
-    results = LongList(found, lambda kv: {"KV": entries.entry_of(kv)}, checked_size(found), around)
+    size = checked_size(found, written=writes(whole))
+    results = LongList(found, lambda kv: {"KV": entries.entry_of(kv)}, size, around)
     return await call.send(results)
 
 
@@ -156,10 +167,18 @@ async def _run(call: Call, whole: EntryTxn) -> EntriesResult:
     if all(isinstance(step, EntryRead) for step in whole.success):
         await call.read()
         result = call.node.state.evaluate(whole)
-        if isinstance(result, Failure):
-            raise error_of(result)
     else:
-        result = (await call.propose(Write(whole))).result
+        try:
+            outcome, _ = await whole_replies.propose(
+                call.node, Write(whole), call.deadline, LIST_SIZE_BYTES_MAX
+            )
+        except RequestError as error:
+            if error.reason != whole_replies.REPLY_TOO_LARGE:
+                raise
+            raise ConsulError(413, error.message) from None
+        result = outcome.result
+    if isinstance(result, Failure):
+        raise error_of(result)
     assert isinstance(result, EntriesResult)
     return result
 

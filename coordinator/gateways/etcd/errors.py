@@ -196,5 +196,7 @@ def translate(error: RequestError) -> RequestError:
     # recognise them by the prefix of their text.
     if isinstance(error, EtcdError) or error.message.startswith(_PREFIX):
         return error
+    if error.reason == "REPLY_TOO_LARGE":
+        return EtcdError(error.status, error.message, error.reason)
     make = _REASONS.get(error.reason)
     return error if make is None else make()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable
 from functools import partial
 
 from coordinator.errors import Status
@@ -29,8 +29,10 @@ from coordinator.net.rpc import (
     send_in_time,
 )
 from coordinator.node.interface import AlarmKind, Node
+from coordinator.node.serving import whole_replies
+from coordinator.node.serving.requests import check_reply
 from coordinator.state.commands import ClientCommand, Compact, Range, Write
-from coordinator.state.model import KeyValue
+from coordinator.state.cut_reads import WholeReads
 from coordinator.state.results import (
     DeleteResult,
     Failure,
@@ -159,10 +161,9 @@ class KVService:
         """Deletes one or more keys."""
         op = convert.delete(request)
         self._convert.check_size(request)
-        outcome = await self._propose(call, Write(op))
+        outcome, _ = await self._write(call, Write(op))
         assert isinstance(outcome.result, DeleteResult)
         self._whole_ranges.note(op)
-        self._check_reply(outcome.result)
         response = render.delete_response(outcome.result)
         response.header.CopyFrom(render.header(self._node, outcome.revision))
         return response
@@ -175,8 +176,9 @@ class KVService:
             raise errors.too_many_ops()
         txn = self._convert.txn(request, ranges.oldest_revision(self._node))
         self._convert.check_size(request)
-        if _writes(request):
-            outcome = await self._propose(call, Write(txn))
+        whole = WholeReads()
+        if writes := _writes(request):
+            outcome, whole = await self._write(call, Write(txn))
             result, revision = outcome.result, outcome.revision
         else:
             await self._read(call, local=_serializable(request))
@@ -185,11 +187,12 @@ class KVService:
             raise errors.error(result)
         assert isinstance(result, TxnResult)
         self._whole_ranges.note(txn)
-        self._check_reply(result)
+        if not writes:
+            check_reply(self._node.limits, result)
         response = TxnResponses(revision).txn(request, result)
         response.header.CopyFrom(render.header(self._node, revision))
         if _has_more(result) and txn_ranges.is_incomplete(request, response):
-            return LargeReply(partial(txn_ranges.complete, self._node, request, response))
+            return LargeReply(partial(txn_ranges.complete, self._node, request, response, whole))
         return response
 
     async def compact(self, call: Call, request: pb.CompactionRequest) -> pb.CompactionResponse:
@@ -216,14 +219,14 @@ class KVService:
         _result_of(outcome)
         return outcome
 
-    def _check_reply(self, result: TxnResult | DeleteResult) -> None:
-        size_max = self._node.limits.txn_reply_size_bytes_max
-        if sum(len(kv.key) + len(kv.value) + 32 for kv in _keys(result)) > size_max:
-            raise EtcdError(
-                Status.RESOURCE_EXHAUSTED,
-                f"the request was carried out, but its reply is larger than {size_text(size_max)}",
-                "REPLY_TOO_LARGE",
-            )
+    async def _write(self, call: Call, write: Write) -> tuple[Outcome, WholeReads]:
+        limits = self._node.limits
+        sizes_max = limits.txn_reply_size_bytes_max, limits.etcd_reply_size_bytes_max
+        outcome, whole = await whole_replies.propose(
+            self._node, write, self._deadline(call), *sizes_max
+        )
+        _result_of(outcome)
+        return outcome, whole
 
 
 def _result_of(outcome: Outcome) -> Result:
@@ -231,19 +234,6 @@ def _result_of(outcome: Outcome) -> Result:
     if isinstance(outcome.result, Failure):
         raise errors.error(outcome.result)
     return outcome.result
-
-
-def _keys(result: TxnResult | RangeResult | PutResult | DeleteResult) -> Iterator[KeyValue]:
-    """Yields the keys in a result."""
-    if isinstance(result, TxnResult):
-        for inner in result.responses:
-            yield from _keys(inner)
-    elif isinstance(result, RangeResult):
-        yield from result.kvs
-    elif isinstance(result, DeleteResult):
-        yield from result.prevs
-    elif result.prev is not None:
-        yield result.prev
 
 
 def _has_more(result: TxnResult | RangeResult | PutResult | DeleteResult) -> bool:

@@ -14,6 +14,8 @@ from coordinator.errors import RequestError
 from coordinator.gateways.etcd import convert, ranges
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.node.interface import Node
+from coordinator.state.cut_reads import WholeReads
+from coordinator.state.results import RangeResult
 from coordinator.work.steps import TimeSlicer
 
 
@@ -39,27 +41,23 @@ def is_incomplete(request: pb.TxnRequest, response: pb.TxnResponse) -> bool:
     return any(_is_cut(op, reply) for op, reply in _operations(request, response))
 
 
-async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse) -> pb.TxnResponse:
-    """Adds the missing keys to a reply, up to `etcd_reply_size_bytes_max`, and returns it."""
+async def complete(
+    node: Node, request: pb.TxnRequest, response: pb.TxnResponse, whole: WholeReads
+) -> pb.TxnResponse:
+    """Adds the missing keys to a reply, up to `etcd_reply_size_bytes_max`, and returns it.
+
+    `whole` has the ranges within which the transaction changed keys. They are never left truncated.
+    """
     done = list(_operations(request, response))
     left = node.limits.etcd_reply_size_bytes_max
-    for place, (op, reply) in enumerate(done):
+    for place, result in whole.items():
+        left -= await _refill(node, done[place][1].response_range, result)
+    for op, reply in done:
         if left <= 0 or not _is_cut(op, reply):
             continue
         found = reply.response_range
         query = convert.range_query(op.request_range)
-        if not query.revision:
-            writes_later = any(not later.HasField("request_range") for later, _ in done[place:])
-            writes_earlier = any(not early.HasField("request_range") for early, _ in done[:place])
-            if (
-                writes_later
-                and writes_earlier
-                and found.header.revision == response.header.revision
-            ):
-                # Leave the result truncated. This read ran between two writes of the transaction, and that intermediate
-                # state has no revision at which it could be read again.
-                continue
-            query = msgspec.structs.replace(query, revision=found.header.revision)
+        query = msgspec.structs.replace(query, revision=query.revision or found.header.revision)
         try:
             result, _ = await ranges.read(node, query, left)
         except RequestError:
@@ -67,11 +65,17 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
             # call must not fail.
             continue
         if len(result.kvs) > len(found.kvs):
-            slicer = TimeSlicer(node.user)
-            del found.kvs[:]
-            found.more = result.more
-            for part in await ranges.encode(result, slicer):
-                left -= len(part)
-                found.MergeFromString(part)
-                await slicer.step()
+            left -= await _refill(node, found, result)
     return response
+
+
+async def _refill(node: Node, found: pb.RangeResponse, result: RangeResult) -> int:
+    """Replaces the keys of a reply by those of `result`, and returns their size."""
+    size, slicer = 0, TimeSlicer(node.user)
+    del found.kvs[:]
+    found.more = result.more
+    for part in await ranges.encode(result, slicer):
+        size += len(part)
+        found.MergeFromString(part)
+        await slicer.step()
+    return size

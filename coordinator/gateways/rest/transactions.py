@@ -23,6 +23,7 @@ from coordinator.http_framework.values import (
     entry,
     session_of,
 )
+from coordinator.node.serving import whole_replies
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.requests import (
     check_key_size,
@@ -188,7 +189,7 @@ async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
     check_request_size(limits, _size_of(txn))
     result: results.Result
     if writes(txn):
-        outcome = await node.propose(Write(txn), call.deadline_s())
+        outcome = await whole_replies.offer(node, Write(txn), call.deadline_s())
         revision, result = outcome.revision, outcome.result
     else:
         await call.read()
@@ -196,7 +197,8 @@ async def run_transaction(call: HttpCall, body: Transaction) -> Outcome:
     if isinstance(result, results.Failure):
         raise error_of(result)
     assert isinstance(result, results.TxnResult)
-    check_reply(limits, result)
+    if not writes(txn):
+        check_reply(limits, result)
     return Outcome(
         succeeded=result.succeeded, revision=revision, results=list(map(_result, result.responses))
     )

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from coordinator.errors import RequestError, Status, invalid, too_large, too_many_bytes
 from coordinator.settings.core import Limits
 from coordinator.state.commands import SEQUENCE_DIGITS, Put
-from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
+from coordinator.state.results import DeleteResult, PutResult, RangeResult, Result, TxnResult
 from coordinator_common.sizes import over_limit
 
 ITEM_OVERHEAD_BYTES = 8
@@ -56,30 +56,28 @@ def check_operation_count(limits: Limits, count: int) -> None:
         raise too_large("the number of compares and operations", count, limits.txn_ops_max)
 
 
-def check_reply(limits: Limits, result: TxnResult | DeleteResult) -> None:
-    """Raises RequestError if the reply to a transaction or a delete, which has been carried out, would be too large.
-
-    The reply to a range request can be cut short and marked with `more`, but the replies to transactions and deletes
-    can't.
-    """
-    size, size_max = _reply_size(result), limits.txn_reply_size_bytes_max
+def check_reply(limits: Limits, result: TxnResult) -> None:
+    """Raises RequestError if the reply to a read-only transaction is too large. For writes, see `whole_replies.py`."""
+    size, size_max = reply_size(result), limits.txn_reply_size_bytes_max
     if size > size_max:
         raise RequestError(
             Status.RESOURCE_EXHAUSTED,
             "REPLY_TOO_LARGE",
-            f"the request was carried out, but its reply is {over_limit(size, size_max)}",
-            {"limit": str(size_max), "applied": "yes"},
+            f"the reply would be {over_limit(size, size_max)}; read the keys in parts",
+            {"limit": str(size_max), "applied": "no"},
         )
 
 
-def _reply_size(result: TxnResult | RangeResult | PutResult | DeleteResult) -> int:
+def reply_size(result: Result) -> int:
+    """Returns about how many bytes the keys and values of a result take in a reply."""
     if isinstance(result, TxnResult):
-        return sum(map(_reply_size, result.responses))
+        return sum(map(reply_size, result.responses))
     if isinstance(result, RangeResult):
         return sum(len(kv.key) + len(kv.value) + 32 for kv in result.kvs)
     if isinstance(result, DeleteResult):
         return sum(len(kv.key) + len(kv.value) + 32 for kv in result.prevs)
-    return 0 if result.prev is None else len(result.prev.key) + len(result.prev.value) + 32
+    prev = result.prev if isinstance(result, PutResult) else None
+    return 0 if prev is None else len(prev.key) + len(prev.value) + 32
 
 
 def fit(sizes: Iterable[int], size_bytes_max: int) -> int:

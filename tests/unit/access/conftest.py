@@ -69,7 +69,8 @@ class Gated:
         self.etcd_services = self.hosted.host.services
         self.services = (*native_services_for_users(access), *self.etcd_services)
         self.server = grpc_server(self.services, Limits())
-        self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.bind('127.0.0.1:0')}")
+        self.address = f"127.0.0.1:{self.server.bind('127.0.0.1:0')}"
+        self.channel = grpc.aio.insecure_channel(self.address)
 
     def metadata(self, user: str) -> Sequence[tuple[str, str]]:
         return [("token", tokens.issue(self.node.state.accounts, user, 60_000))] if user else ()

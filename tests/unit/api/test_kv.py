@@ -325,7 +325,7 @@ async def test_a_large_range_ends_early_with_more_set(small_api: Api) -> None:
     assert keys == [f"/{i:02}".encode() for i in range(20)] and pages >= 4
 
 
-async def test_a_too_large_reply_reports_that_the_request_was_applied(small_api: Api) -> None:
+async def test_a_delete_with_a_too_large_reply_deletes_nothing(small_api: Api) -> None:
     for i in range(20):
         await put(small_api, f"/{i:02}", "x" * 1_000)
     request = kv_pb2.DeleteRangeRequest(selector=prefix("/"), prev_kv=True)
@@ -333,8 +333,8 @@ async def test_a_too_large_reply_reports_that_the_request_was_applied(small_api:
         small_api.call("KV/DeleteRange", request, kv_pb2.DeleteRangeResponse)
     )
     assert (code, reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "REPLY_TOO_LARGE")
-    assert details["applied"] == "yes"
-    assert (await range_(small_api, selector=prefix("/"))).count == 0
+    assert details["applied"] == "no"
+    assert (await range_(small_api, selector=prefix("/"))).count == 20
 
 
 async def test_a_bulk_transaction_may_have_more_single_keys(small_api):

@@ -1,8 +1,11 @@
 """A user who may read only some flags gets exactly those flags, in `coordctl` and in a program."""
 
+import json
+from contextlib import nullcontext
+
 import pytest
 
-from coordinator_client import connect
+from coordinator_client import InvalidArgument, Key, Put, connect
 
 pytestmark = pytest.mark.ci
 
@@ -30,3 +33,36 @@ def test_a_deployment_needs_no_right_to_read(live, tmp_path):
         client.put_flag("a", {"variants": {"x": 3}})
     with connect(live.stage.addresses, user="root", password="x") as client:
         assert client.get("/flags/a").version == 3
+
+
+@pytest.mark.parametrize("access", ["write", "read-write"])
+def test_a_deployment_keeps_off_and_learns_what_is_dropped(live, tmp_path, caplog, access):
+    ann, file = live.add_ann(flags=access), tmp_path / "flags.json"
+    on = {"variants": {"on": True, "off": False}, "defaultVariant": "on"}
+    steps = {"variant": "on", "steps": [{"percent": 100, "after_s": 3600}]}
+    live.client.put_flag("a", on)
+    live.client.switch_flag("a", on=False)
+    for change, dropped in (
+        ({}, ""),
+        ({"state": "DISABLED"}, "state DISABLED"),
+        ({"rollout": steps}, "rollout.steps"),
+        ({"variants": {"on": 1, "off": 0, "x": 2}, "defaultVariant": "x"}, "defaultVariant"),
+    ):
+        refused = bool(dropped) and access == "write"
+        file.write_text(json.dumps({"flags": {"a": on | change}}))
+        for command in (("put", "a", json.dumps(on | change)), ("import", file)):
+            for form in ((), ("-o", "json")):
+                assert dropped in live.run(*ann, *form, "flag", *command, code=2 * refused).output
+        with connect(live.stage.addresses, user="ann", password="x") as client:
+            with pytest.raises(InvalidArgument, match=dropped) if refused else nullcontext():
+                client.put_flag("a", on | change)
+            assert refused or dropped in caplog.text
+        assert "switched off" in live.client.get("/flags/a").text
+
+
+def test_a_deployment_over_an_invalid_value_keeps_off(live):
+    live.run("flag", "put", "a")
+    unchanged = Key("/flags/a").mod_revision == live.client.switch_flag("a", on=False).revision
+    assert live.client.txn().when(unchanged).then(Put("/flags/a", "{")).commit()
+    live.client.put_flag("a", {"variants": {"on": True, "off": False}})
+    assert "switched off" in live.client.get("/flags/a").text

@@ -40,6 +40,23 @@ def between_reads(monkeypatch, act):
     monkeypatch.setattr(Cluster, "ask", asking)
 
 
+async def test_commands_on_keys_keep_a_flag_off_but_can_undo_that(here, tmp_path):
+    on = '{"variants": {"on": true, "off": false}, "defaultVariant": "on"}'
+    await here.put("/flags/a", "/flags/b", value=on.encode())
+    await here.ctl("export", "/flags/", file := tmp_path / "keys")
+    await here.ctl("flag", "off", "a")
+    revision = here.state.revision
+    for command, code in (
+        (("put", "/flags/a", on), 2),
+        (("import", file), 1),
+        (("cp", "/flags/b", "/flags/a", "--overwrite"), 1),
+    ):
+        assert "switched off" in (await here.ctl(*command, code=code)).output
+    assert here.state.revision == revision
+    await here.ctl("undo", revision)
+    assert here.keys("/flags/")["a"] == on.encode()
+
+
 async def test_import_under_another_prefix(here, tmp_path):
     await here.put("/a/1", "/a/2", "/a/3", "/b/1", "/c")
     await here.put("/b/2", "/b/4", value=b"other")

@@ -77,7 +77,7 @@ def test_the_switch_survives_an_export_and_a_deployment() -> None:
         imported = read_flagd(json.dumps(write_flagd({"a": dark})).encode()).flags["a"]
         assert set(given(imported)) == {off}
         assert given(switch_on(imported)) == given(switch_on(dark))
-        assert replacing(write(definition), write(definition)) == (write(definition), False, "")
+        assert replacing(write(definition), write(definition)) == (write(definition), False, "", ())
         assert replacing(write(dark), write(definition))[:2] == (write(dark), True)
 
 

@@ -83,6 +83,28 @@ async def test_a_failed_transaction_changes_nothing(consul):
     assert consul.node.state.revision == 1
 
 
+async def test_a_transaction_with_a_too_large_reply_changes_nothing(consul, monkeypatch):
+    monkeypatch.setattr("coordinator.gateways.consul.txn.LIST_SIZE_BYTES_MAX", 1500)
+    take = steps(("get-tree", "t/"), ("delete-tree", "t/"))
+    for key in "ab":
+        await consul.put(f"kv/t/{key}", b"x" * 1000)
+    assert (await consul.put("txn", take)).status == 413
+    await consul.ask("DELETE", "kv/t/a")
+    assert len((await consul.put("txn", take)).json["Results"]) == 1
+
+
+async def test_a_put_keeps_a_flag_switched_off():
+    flag = {"variants": {"on": True, "off": False}}
+    async with serving(consul_prefix="/flags/") as consul:
+        await consul.put("kv/a", flag | {"targeting": {"if": ["switched off", "off"]}})
+        assert (await consul.put("kv/a", flag)).status == 400
+        writer = await consul.user("ci", b"/flags/", access=Access.WRITE)
+        index = consul.node.state.get(b"/flags/a").mod_revision
+        for path in (f"kv/a?cas={index}", "kv/a"):
+            assert (await consul.put(path, flag, **writer)).json is True
+            assert b"switched off" in consul.node.state.get(b"/flags/a").value
+
+
 async def test_a_delete_with_an_old_index_changes_nothing(consul):
     await consul.put("kv/a", b"1")
     index = (await entry(consul, "a"))["ModifyIndex"]

@@ -113,8 +113,8 @@ async def test_a_too_large_reply_is_an_error(small_etcd: Etcd) -> None:
     assert (await small_etcd.range(b"a", b"b", keys_only=True)).count == 50
     purge = pb.DeleteRangeRequest(key=b"a", range_end=b"b", prev_kv=True)
     code, text = await small_etcd.refused(small_etcd.kv("DeleteRange", purge))
-    assert code == "RESOURCE_EXHAUSTED" and "was carried out" in text
-    assert (await small_etcd.range(b"a", b"b")).count == 0
+    assert code == "RESOURCE_EXHAUSTED" and "nothing was changed" in text
+    assert (await small_etcd.range(b"a", b"b", keys_only=True)).count == 50
 
 
 async def test_a_transaction_returns_its_revisions(etcd: Etcd) -> None:

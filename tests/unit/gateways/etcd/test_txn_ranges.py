@@ -43,7 +43,7 @@ async def test_a_range_shows_only_the_writes_before_it(filled: Etcd) -> None:
     _, after = (await filled.kv("Txn", txn((), (delete(b"a5"), ALL)))).responses
     assert keys(after) == (NAMES, False)
     _, between, _ = (await filled.kv("Txn", txn((), (put(b"x"), ALL, delete(b"a0"))))).responses
-    assert keys(between) == (NAMES[:3], True)
+    assert keys(between) == (NAMES, False)
 
 
 @pytest.mark.ci

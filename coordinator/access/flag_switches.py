@@ -1,0 +1,198 @@
+"""Keeps a feature flag switched off when its key is overwritten by a *blind put*, through any interface.
+
+A put is blind unless its write compares the key's revision, version or value, as `flag on` does. A user who may read
+the flag has commands that keep the switch, so its blind put is refused. A user who may not read the flag can only write
+blindly, so the switch is added to its definition. No error quotes the stored definition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import islice
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from coordinator.errors import OutcomeUnknown, RequestError, Status
+from coordinator.node.interface import Node, UncheckedNode
+from coordinator.state.accounts import Rights
+from coordinator.state.commands import (
+    EntryPut,
+    Op,
+    Operator,
+    Put,
+    Range,
+    Selector,
+    Target,
+    Txn,
+    Verb,
+    Write,
+    puts_in,
+    unchanged,
+)
+from coordinator.state.cut_reads import steps_of
+from coordinator.state.model import SYSTEM, KeyValue
+from coordinator.state.results import Failure, Outcome, Result, TxnResult
+from coordinator.work.steps import TimeSlicer
+from coordinator_common.flags.definitions import ENABLED, SWITCHED_OFF, Definition
+from coordinator_common.flags.evaluation import read_flag
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.rollouts import VERSIONS_MAX, replacing
+from coordinator_common.flags.switch import switched_off
+from coordinator_common.flags.table import PREFIX, name_of
+from coordinator_common.printing import spell_key
+
+OpT = TypeVar("OpT", bound=Op)
+
+_TARGETS = (Target.MOD_REVISION, Target.VERSION, Target.VALUE)
+_OPERATORS = (Operator.EQUAL, Operator.LESS, Operator.LESS_OR_EQUAL)
+"""The compares that fail if a key has changed since it was read. A test for existence, `version > 0`, is not one."""
+
+
+def blind_puts(op: Op, rights: Rights) -> set[Put]:
+    """Returns the blind puts of flags in all branches of an operation."""
+    puts = [put for put in puts_in(op) if put.key.startswith(PREFIX)]
+    compared = set(_compared(op, rights)) if puts else ()
+    return {put for put in puts if not (put.sequence or put.keep_value or put.key in compared)}
+
+
+def _compared(op: Op, rights: Rights) -> Iterator[bytes]:
+    if isinstance(op, Txn):
+        for compare in op.compares:
+            if compare.target in _TARGETS and compare.operator in _OPERATORS:
+                yield compare.selector.key
+        for inner in (*op.success, *op.failure):
+            yield from _compared(inner, rights)
+    elif isinstance(op, EntryPut) and op.verb is Verb.CAS and _readable(rights, op.key):
+        yield op.key
+
+
+async def write_blindly(
+    node: UncheckedNode,
+    user: str,
+    write: Write,
+    puts: set[Put],
+    offer: Callable[[Write], Awaitable[Outcome]],
+    deadline: float,
+) -> Outcome:
+    """Passes an authorised write with blind `puts` to `offer`, so that it removes no switch. Raises RequestError."""
+    await node.read(local=False, min_revision=0, deadline=deadline, user=user)
+    if write.request is not None and node.state.has_result(write.request):
+        return await offer(write)
+    slicer, rights, values = TimeSlicer(user), node.state.accounts.rights(user), {}
+    checked_revision = node.state.revision
+    for put in _made(write.op, node.state.try_out(write.op, 0)[0], puts):
+        before = await value_if_off(node, put.key, slicer)
+        if before is None or _is_off(put.key, put.value):
+            continue
+        if _readable(rights, put.key):
+            raise _refusal(put.key, "write it with `coordctl flag put`")
+        values[put] = _behind_switch(put.key, before, put.value)
+    outcome = await offer(replace(write, op=_with_values(write.op, values)))
+    if outcome.revision <= checked_revision + 1:
+        return outcome
+    # A condition would need the user's right to read. So a switch that was set since the check is put back afterwards.
+    undone = None
+    for put in _made(write.op, outcome.result, puts - values.keys()):
+        before = await value_if_off(node, put.key, slicer, outcome.revision)
+        if before is None or _is_off(put.key, put.value):
+            continue
+        if not await _switch_off_again(node, put.key, before):
+            undone = put.key
+    if undone is not None:
+        advice = "that happened during this write, and its earlier definition was put back; write it again"
+        raise _refusal(undone, advice, applied="yes")
+    return outcome
+
+
+def removes_switch(before: KeyValue, value: bytes) -> bool:
+    """Returns whether a key is a flag that is switched off, and would no longer be with this value."""
+    key = before.key
+    return key.startswith(PREFIX) and _is_off(key, before.value) and not _is_off(key, value)
+
+
+async def value_if_off(
+    node: Node | UncheckedNode, key: bytes, slicer: TimeSlicer, before_revision: int = 0
+) -> bytes | None:
+    """Returns the newest valid definition of a flag, which programs use, if it is switched off; otherwise None."""
+    await slicer.step()
+    changes = node.state.changes(Selector(key), before_revision)
+    assert not isinstance(changes, Failure), "only the history of a prefix can fail"
+    for kv, _ in list(islice(changes, VERSIONS_MAX)):
+        if not kv.version:
+            break
+        if (definition := _definition(key, kv.value)) is not None:
+            return kv.value if switched_off(definition) else None
+        await slicer.step()
+    return None
+
+
+async def _switch_off_again(node: UncheckedNode, key: bytes, before: bytes) -> bool:
+    """Adds the switch of `before` to a flag. If that would lose something, writes `before` and returns False."""
+    deadline = node.timing.deadline()
+    while (kv := node.state.get(key)) is not None and not _is_off(key, kv.value):
+        try:
+            value, kept = _behind_switch(key, before, kv.value), True
+        except RequestError:
+            value, kept = before, False
+        txn = Txn((unchanged(key, kv.mod_revision),), (Put(key, value, keep_session=True),))
+        try:
+            result = (await node.propose(Write(txn, author=SYSTEM), deadline)).result
+        except RequestError as error:
+            raise OutcomeUnknown(
+                f"the write of {spell_key(key)} may have undone a concurrent `coordctl flag off`: {error.message}"
+            ) from None
+        if isinstance(result, TxnResult) and result.succeeded:
+            return kept
+    return True
+
+
+def _behind_switch(key: bytes, before: bytes, value: bytes) -> bytes:
+    """Adds the switch of `before` to a definition. Raises RequestError if that would lose a part of the definition."""
+    try:
+        kept = replacing(before, value)
+        read_flag(name_of(key), kept.value)
+    except Fault:
+        raise _refusal(key, "write a valid definition that keeps its variants") from None
+    if kept.dropped:
+        raise _refusal(key, f"leave out {' and '.join(kept.dropped)}")
+    return kept.value
+
+
+def _definition(key: bytes, value: bytes) -> Definition | None:
+    try:
+        return read_flag(name_of(key), value).definition
+    except Fault:
+        return None
+
+
+def _is_off(key: bytes, value: bytes) -> bool:
+    found = _definition(key, value) if SWITCHED_OFF.encode() in value else None
+    return found is not None and found.state == ENABLED and switched_off(found) is not None
+
+
+def _made(op: Op, result: Result, puts: set[Put]) -> list[Put]:
+    return [step for step, _ in steps_of(op, result) if isinstance(step, Put) and step in puts]
+
+
+def _with_values(op: OpT, values: dict[Put, bytes]) -> OpT:
+    if isinstance(op, Txn):
+        success, failure = (
+            tuple(_with_values(inner, values) for inner in branch)
+            for branch in (op.success, op.failure)
+        )
+        return replace(op, success=success, failure=failure)
+    return replace(op, value=values[op]) if isinstance(op, Put) and op in values else op
+
+
+def _readable(rights: Rights, key: bytes) -> bool:
+    return rights.missing(Range(Selector(key))) is None
+
+
+def _refusal(key: bytes, advice: str, applied: str = "no") -> RequestError:
+    return RequestError(
+        Status.INVALID_ARGUMENT,
+        "FLAG_SWITCHED_OFF",
+        f"the flag in {spell_key(key)} is {SWITCHED_OFF}: {advice}, or run `coordctl flag on` first",
+        {"applied": applied},
+    )
