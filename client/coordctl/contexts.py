@@ -46,6 +46,8 @@ def set_context(name: str) -> None:
         raise InvalidArgument(
             "a context stores no password: give only the user, and use coordctl login"
         )
+    if given.keys() & {"token", "token_file"}:
+        raise InvalidArgument("a context stores no token: set COORDINATOR_TOKEN_FILE instead")
     parse_urls(values["endpoints"])
     stored.contexts[name] = {field: values[field] for field in FIELDS if values.get(field)}
     stored.save()

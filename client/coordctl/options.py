@@ -18,7 +18,13 @@ from coordctl.output import Printer
 from coordctl.passwords import read_password
 from coordinator_client import Client, Tls, connect, errors
 from coordinator_client._model.calls import parse_endpoints
-from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
+from coordinator_client._transport.credentials import (
+    PASSWORD_VARIABLE,
+    TOKEN_FILE_VARIABLE,
+    TOKEN_VARIABLE,
+    USER_VARIABLE,
+    has_password,
+)
 from coordinator_common.contexts import (
     CONTEXT_VARIABLE,
     ENDPOINTS_DEFAULT,
@@ -162,6 +168,8 @@ class Options:
     server_name: str | None = None
     user: str | None = None
     """The value of --user, in the form NAME or NAME:PASSWORD."""
+    token: str | None = None
+    token_file: str | None = None
 
     def __post_init__(self) -> None:
         self.endpoints, self._needs_tls = without_schemes(self.endpoints)
@@ -180,15 +188,17 @@ class Options:
     def connect(
         self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
     ) -> Client:
-        """Returns a client that tries the endpoints in their order. `user` overrides the user in the options.
+        """Returns a client that tries the endpoints in their order. `user` overrides the options' credentials.
 
         `may_ask` allows prompting for a missing password on a terminal. The client does not give its writes sequence
         numbers, which would let the cluster recognize a retried write. Sequence numbers need a session, and opening one
         costs too much for a command that writes only once.
         """
         endpoints = parse_endpoints(self.endpoints)
+        token = token_file = None
         if user is None:
             user, password = self.credentials
+            token, token_file = self.token, self.token_file
         # Prompt only on a terminal, because piped input may be meant for the command.
         asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
         if user and asks and not has_password(endpoints, user):
@@ -201,6 +211,8 @@ class Options:
             tls=self.tls,
             user=user,
             password=password,
+            token=token,
+            token_file=token_file,
         )
         try:
             _check_one_cluster(client, self.timeout_s)
@@ -236,11 +248,12 @@ def given_options() -> dict[str, Any]:
 
 
 def connection_words() -> list[str]:
-    """Returns the connection options of this command line, without the password, for use in a suggested command."""
+    """Returns the connection options of this command line, without secrets, for use in a suggested command."""
     given = given_options() | (
         {"user": options().credentials[0]} if "user" in given_options() else {}
     )
     flags = {name: f"--{name}" for name in ("context", "endpoints", "user")}
+    flags["token_file"] = "--token-file"
     flags |= {name: option for name, (option, _) in TLS_OPTIONS.items()}
     return [word for name in flags if given.get(name) for word in (flags[name], given[name])]
 
@@ -259,6 +272,8 @@ def options() -> Options:
     if not isinstance(root.obj, Options):
         given = dict(given_options())
         stored = chosen_context(given.pop("context", ""), has_endpoints="endpoints" in given)
+        if given.keys() & {"token", "token_file"}:
+            stored.pop("user", None)
         root.obj = Options(**{**stored, **given})
     return root.obj
 
@@ -291,6 +306,21 @@ def shared_options(command: CommandT) -> CommandT:
             )
             # Reverse the order, because the help lists the option that is added last at the top.
             for name, (option, meaning) in reversed(TLS_OPTIONS.items())
+        ),
+        click.option(
+            "--token-file",
+            metavar="FILE",
+            expose_value=False,
+            callback=_remember,
+            help=f"Read the API token from this file.  [default: ${TOKEN_FILE_VARIABLE}]",
+        ),
+        click.option(
+            "--token",
+            metavar="SECRET",
+            expose_value=False,
+            callback=_remember,
+            help="An API token, instead of --user. On the command line, it is visible to other users of this machine.  "
+            f"[default: ${TOKEN_VARIABLE}]",
         ),
         click.option(
             "--user",

@@ -15,7 +15,7 @@ from coordinator_client import ApiToken
 
 @click.group(short_help="Creates and revokes API tokens.")
 def token() -> None:
-    """Creates and revokes long-lived API tokens, for programs that can't log in, such as Consul's clients."""
+    """Creates and revokes long-lived API tokens, which programs send instead of logging in."""
 
 
 @token.command("create", short_help="Creates a token that acts as a user, and prints its secret.")

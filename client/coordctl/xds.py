@@ -67,8 +67,10 @@ def bootstrap(server: str | None, zone: str | None) -> None:
             f"give --server a name that is in them, such as {tls.server_name}:{endpoints[0].rpartition(':')[2]}"
         )
     credentials = [_credentials(tls)]
-    if given.user and not (tls and tls.cert_file):
-        warn("xDS clients send no password; with authentication, they need --cert and --key")
+    if (given.user or given.token or given.token_file) and not (tls and tls.cert_file):
+        warn(
+            "xDS clients send no password or token; with authentication, they need --cert and --key"
+        )
     servers = [
         {"server_uri": uri, "channel_creds": credentials, "server_features": ["xds_v3"]}
         for uri in (endpoints if server else _uris(endpoints, encrypted=tls is not None))

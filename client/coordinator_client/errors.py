@@ -136,7 +136,7 @@ class PermissionDenied(RequestRefused):
 
 
 class LoginFailed(RequestRefused):
-    """The user name or the password is wrong, or the cluster requires a login and the client has no credentials."""
+    """The user name, password or token is wrong, or the cluster requires a login and the client has no credentials."""
 
 
 class ClusterMismatch(RequestRefused):

@@ -164,8 +164,7 @@ TABLE: dict[str, dict[str, str]] = {
         "services -tags, services -node-meta": "`coordctl services NAME --output json`",
         "members -status": "`coordctl status`",
         "-http-addr": "`coordctl --endpoints HOST:PORT`",
-        "-token, -token-file":
-            "`coordctl --user NAME` or `coordctl login NAME`, which take a password instead of a token",
+        "-token, -token-file": "`coordctl --token SECRET` or `coordctl --token-file FILE`",
         "-ca-file, -ca-path": "`coordctl --cacert FILE`",
         "-client-cert, -client-key": "`coordctl --cert FILE --key FILE`",
         "-tls-server-name": "`coordctl --server-name NAME`",

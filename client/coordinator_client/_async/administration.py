@@ -173,7 +173,7 @@ class Administration(io.LoopBound):
         timeout_s = validation.timeout(
             self._connection.timeout_s if timeout_s is None else timeout_s
         )
-        if self._connection.login.user:
+        if self._connection.login.has_credentials:
             # This call logs in again if necessary, so that the stream below starts with a valid token.
             await self._connection.call(calls.TXN, calls.LINEARIZABLE_PROBE, safe=True)
         refusal = None

@@ -7,8 +7,9 @@ from dataclasses import replace
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._model import calls
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.credentials import Credentials, read_token
 from coordinator_client._transport.failures import RETRY_TIME_S_MIN, CallFailed, Code, Failure
+from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import auth_pb2
 
 REFUSED_S = 1.0
@@ -64,6 +65,11 @@ class Login:
         return self._credentials.user
 
     @property
+    def has_credentials(self) -> bool:
+        """Whether the client has a user or was given a token."""
+        return bool(self._credentials.user) or self._credentials.token_given
+
+    @property
     def expired(self) -> bool:
         """Whether the cluster has refused the token that `coordctl login` stored, and no newer token is stored yet."""
         return bool(self._refused_token) and not self.token
@@ -110,8 +116,15 @@ class Login:
         """Returns the token that `coordctl login` has stored by now; empty if there is none to try.
 
         A token of a different user is ignored, so that a running program never switches to a user who may have more
-        rights.
+        rights. For the same reason, a token that the program was given is only ever replaced from its file: without a
+        token, the client would act as the user of its certificate.
         """
+        if self._credentials.token_given:
+            file = self._credentials.token_file
+            try:
+                return self.token if file is None else read_token(file)
+            except InvalidArgument:
+                return self.token  # The file may be in the middle of its replacement.
         stored = self._credentials.find_stored()
         if stored is None or self._credentials.user not in ("", stored.user):
             return ""
@@ -125,7 +138,7 @@ class Login:
         """Prepares another attempt after a refusal, in case authentication was switched on since the last login.
 
         If the client has a password but no token, the next `ensure` logs in again. If it has neither, this method looks
-        for a stored token. Returns whether the client has a user at all.
+        for a stored token. Returns whether the client has credentials at all.
         """
         with self._mutex:
             if self._credentials.password and not self.token:
@@ -133,7 +146,7 @@ class Login:
             elif not self.token:
                 self.token = self._read_stored_token()
                 self.number += bool(self.token)
-        return bool(self._credentials.user)
+        return self.has_credentials
 
     @io.shielded
     async def ensure(self, link: io.Link, timeout_s: float) -> float:
@@ -163,7 +176,7 @@ class Login:
     async def renew(self, link: io.Link, timeout_s: float) -> None:
         """Logs in again if half of the token's lifetime is over. Calls use the old token meanwhile. Raises CallFailed.
 
-        A client without a password can only adopt a newer token that `coordctl login` has stored.
+        A client without a password can only adopt a newer token from its token file or from `coordctl login`.
         """
         if not self._credentials.password:
             with self._mutex:

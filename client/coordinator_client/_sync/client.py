@@ -668,6 +668,8 @@ def connect(
     tls: Tls | None = None,
     user: str | None = None,
     password: str | None = None,
+    token: str | None = None,
+    token_file: str | os.PathLike[str] | None = None,
     transport: str | None = None,
 ) -> Client:
     """Returns a client of the cluster at `endpoints`.
@@ -693,14 +695,15 @@ def connect(
 
     `tls` says how connections are encrypted, for nodes that require TLS. None means no encryption.
 
-    `user` and `password` are the credentials for a cluster with authentication. The defaults are $COORDINATOR_USER and
-    $COORDINATOR_PASSWORD, or the login that `coordctl login` has stored. The client logs in when a call first requires
-    a login.
+    `user` and `password` are the credentials for a cluster with authentication. The client logs in when a call first
+    requires a login. Instead, give an API token in `token`, or in the file `token_file`, which is read again when the
+    cluster refuses the token. The default is the first of these that is set: $COORDINATOR_USER with
+    $COORDINATOR_PASSWORD; $COORDINATOR_TOKEN; $COORDINATOR_TOKEN_FILE; the login that `coordctl login` has stored.
 
     `transport` selects the gRPC implementation: "http2" is the client's own implementation, which takes less CPU time,
     and "grpcio" is Google's library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
-    Raises InvalidArgument if an endpoint is malformed, a number is out of range, or a file named in `tls` can't be
+    Raises InvalidArgument if an endpoint is malformed, a number is out of range, or a token or a file can't be
     used. Also raises InvalidArgument for a user name that has neither a password nor a stored login token.
     """
     ttl_s = validation.timeout(request_ttl_s, "request_ttl_s")
@@ -719,8 +722,10 @@ def connect(
             from coordinator_common.contexts import find_target
         target = find_target()
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
-        user = target.user if user is None else user
-    credentials = find_credentials(calls.parse_urls(endpoints)[0], user, password)
+        user = target.user if (user, token, token_file) == (None, None, None) else user
+    credentials = find_credentials(
+        calls.parse_urls(endpoints)[0], user, password, token=token, token_file=token_file
+    )
     return Client(
         endpoints,
         timeout_s,

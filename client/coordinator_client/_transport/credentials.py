@@ -1,6 +1,6 @@
-"""The credentials with which a program logs in: a user with a password, or the token that `coordctl login` stored.
+"""The credentials with which a program logs in: a password, an API token, or the token that `coordctl login` stored.
 
-Tokens are stored in one file per operating-system user, which only that user can read. Each token is stored under the
+Logins are stored in one file per operating-system user, which only that user can read. Each token is stored under the
 endpoints for which it was issued. So a token is never sent to another cluster.
 """
 
@@ -10,6 +10,7 @@ import contextlib
 import functools
 import json
 import os
+import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -21,6 +22,9 @@ from coordinator_common import lazy, validation
 
 USER_VARIABLE = "COORDINATOR_USER"
 PASSWORD_VARIABLE = "COORDINATOR_PASSWORD"
+TOKEN_VARIABLE = "COORDINATOR_TOKEN"
+TOKEN_FILE_VARIABLE = "COORDINATOR_TOKEN_FILE"
+TOKEN_SIZE_BYTES_MAX = 4096
 TOKENS_VARIABLE = "COORDINATOR_TOKENS"
 """The environment variable with the path of the file for tokens."""
 TOKENS_SIZE_BYTES_MAX = 1024 * 1024
@@ -29,12 +33,16 @@ VERSION = 1
 
 @dataclass(frozen=True)
 class Credentials:
-    """The user and the secret with which a client logs in. A client without a user does not log in."""
+    """The user and the secret with which a client logs in."""
 
     user: str = ""
     password: str = field(default="", repr=False)
     token: str = field(default="", repr=False)
-    """A token from an earlier login."""
+    """An API token, or a token from an earlier login."""
+    token_given: bool = False
+    """Whether the program was given the token, instead of finding it among the stored logins."""
+    token_file: Path | None = None
+    """The file in which the given token may be replaced."""
     find_stored: Callable[[], Credentials | None] = field(
         default=lambda: None, repr=False, compare=False
     )
@@ -46,13 +54,30 @@ def find_credentials(
     user: str | None,
     password: str | None,
     environment: Mapping[str, str] = os.environ,
+    *,
+    token: str | None = None,
+    token_file: str | os.PathLike[str] | None = None,
 ) -> Credentials:
     """Returns the credentials from the arguments, or else from the environment, or else from `coordctl login`.
 
-    Raises InvalidArgument for a user without a password and without a stored token.
+    Raises InvalidArgument for a user without a password and without a stored token, and for an unusable token.
     """
+    if sum(each is not None for each in (user, token, token_file)) > 1:
+        raise InvalidArgument("give only one of a user, a token and a token file")
     if password is not None and user is None:
         raise InvalidArgument("a password was given without a user")
+    if (user, token, token_file) == (None, None, None) and not environment.get(USER_VARIABLE):
+        token = environment.get(TOKEN_VARIABLE) or None
+        token_file = environment.get(TOKEN_FILE_VARIABLE) or None
+    if token is not None:
+        return Credentials(token=_checked(token, "the token"), token_given=True)
+    if token_file is not None:
+        if not isinstance(token_file, (str, os.PathLike)):
+            raise InvalidArgument("token_file is not a path")
+        path = Path(token_file).absolute()
+        # A pipe can be read only once.
+        again = path if os.path.isfile(path) else None
+        return Credentials(token=read_token(path), token_given=True, token_file=again)
     if user is None:
         user = environment.get(USER_VARIABLE, "")
     elif not validation.text(user, "user"):
@@ -74,6 +99,27 @@ def find_credentials(
             "coordctl login"
         )
     return Credentials(find_stored=find_stored)
+
+
+def read_token(path: Path) -> str:
+    """Returns the token in a file. Raises InvalidArgument."""
+    # The messages don't name the path, which may be a token in the wrong place.
+    try:
+        with path.open("rb") as file:
+            content = file.read(2 * TOKEN_SIZE_BYTES_MAX)
+    except (OSError, ValueError) as error:
+        why = getattr(error, "strerror", error)
+        raise InvalidArgument(f"can't read the token file: {why}") from None
+    return _checked(content.decode("utf-8-sig", "replace"), "the content of the token file")
+
+
+def _checked(token: object, name: str) -> str:
+    found = token.strip() if isinstance(token, str) else ""
+    if len(found) > TOKEN_SIZE_BYTES_MAX or not re.fullmatch("[!-~]+", found):
+        raise InvalidArgument(
+            f"{name} must be 1 to {TOKEN_SIZE_BYTES_MAX} characters of ASCII, without spaces"
+        )
+    return found
 
 
 def has_password(

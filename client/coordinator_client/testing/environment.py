@@ -10,7 +10,12 @@ import pytest
 
 from coordinator_client._model.calls import parse_urls
 from coordinator_client._process import isolation
-from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE
+from coordinator_client._transport.credentials import (
+    PASSWORD_VARIABLE,
+    TOKEN_FILE_VARIABLE,
+    TOKEN_VARIABLE,
+    USER_VARIABLE,
+)
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import contexts, tls
 
@@ -22,6 +27,8 @@ def point_at(endpoints: Sequence[str], monkeypatch: pytest.MonkeyPatch) -> None:
         contexts.CONTEXT_VARIABLE,
         USER_VARIABLE,
         PASSWORD_VARIABLE,
+        TOKEN_VARIABLE,
+        TOKEN_FILE_VARIABLE,
         *tls.VARIABLES.values(),
     ):
         monkeypatch.delenv(name, raising=False)

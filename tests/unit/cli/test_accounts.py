@@ -253,3 +253,16 @@ def test_a_missing_password_is_not_read_from_the_input_of_a_command(
     monkeypatch.setenv("COORDINATOR_PASSWORD", "x")
     with options.connect() as client:
         assert client._connection.login.user == "ann"
+
+
+@pytest.mark.parametrize("option", ["--token", "--token-file"])
+def test_a_token_replaces_the_user_of_a_context(
+    coordctl: Coordctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str
+) -> None:
+    monkeypatch.setenv("COORDINATOR_CONTEXTS", str(tmp_path / "contexts.json"))
+    coordctl.run("context", "set", "shop", "--endpoints", NOWHERE, "--user", "ann")
+    assert "no token" in coordctl.run("context", "set", "shop", option, "t", code=2).output
+    coordctl.client.answers["users"] = ()
+    coordctl.run("user", "list", "--context", "shop", option, "t")
+    options = coordctl.client.options
+    assert (options.user, options.token or options.token_file) == (None, "t")

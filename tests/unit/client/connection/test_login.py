@@ -478,3 +478,65 @@ async def test_a_refused_password_is_tried_again_after_a_pause(
 
 async def test_the_probe_of_a_node_needs_no_login(guarded: Stage, ann: aio.Client) -> None:
     assert await ann._connection.find_cluster(guarded.endpoints[0], WAIT_S)
+
+
+@pytest.mark.parametrize("name", ["token", "token_file"])
+@pytest.mark.parametrize("as_variable", [False, True])
+async def test_an_api_token_acts_as_its_user_and_never_as_another(
+    guarded: Stage, root: aio.Client, tmp_path: Path, monkeypatch, name: str, as_variable: bool
+) -> None:
+    created = await root.create_api_token("ann")
+    (file := tmp_path / "token").write_text(created.secret + "\r\n")
+    given = {name: created.secret if name == "token" else str(file)}
+    if as_variable:
+        monkeypatch.setenv(f"COORDINATOR_{name.upper()}", given.pop(name))
+    of_root = await root.issue_token("root", "top")
+    StoredTokens().store(guarded.addresses, "root", of_root.token, 60_000)
+    async with aio.connect(guarded.addresses, **given) as client:
+        assert (await client.auth_status()).user == "ann"
+        await root.revoke_api_token(created.id)
+        file.unlink()
+        for _ in range(2):
+            with pytest.raises(LoginFailed) as failed:
+                await client.auth_status()
+            assert failed.value.reason == "INVALID_TOKEN"
+
+
+async def test_a_program_goes_on_when_the_token_in_its_file_is_rotated(
+    guarded: Stage, root: aio.Client, tmp_path: Path
+) -> None:
+    old, new = await root.create_api_token("ann"), await root.create_api_token("ann")
+    (file := tmp_path / "token").write_text(old.secret)
+    async with (
+        aio.connect(guarded.addresses, token_file=file) as client,
+        client.watch("/a/1") as watch,
+    ):
+        file.write_text(new.secret)
+        await root.revoke_api_token(old.id)
+        await root.put("/a/1", "x")
+        assert await asyncio.wait_for(anext(aiter(watch)), WAIT_S)
+        await client.put("/a/1", "y")
+
+
+def test_arguments_and_named_users_go_before_a_token_in_the_environment() -> None:
+    environment = {"COORDINATOR_TOKEN": "t", "COORDINATOR_PASSWORD": "p"}
+    assert not find_credentials([NOWHERE], "ann", None, environment).token
+    environment["COORDINATOR_USER"] = "ann"
+    assert not find_credentials([NOWHERE], None, None, environment).token
+    found = find_credentials([NOWHERE], None, None, environment, token="given")
+    assert (found.user, found.token) == ("", "given")
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        *({"token": each} for each in ("", "hush\nx", "hush" * 2000, "hushé", b"hush")),
+        *({"token_file": each} for each in ("", "hush", "hush\0", "/dev/zero", 3)),
+        {"token": "hush", "user": "ann"},
+        {"token": "hush", "token_file": "file"},
+    ],
+)
+def test_an_unusable_token_is_refused_and_not_shown(given: dict) -> None:
+    with pytest.raises(InvalidArgument, match="token") as refused:
+        coordinator_client.connect(NOWHERE, **given)
+    assert "hush" not in str(refused.value)
