@@ -189,7 +189,12 @@ class MemberNode:
         self._accounts_callbacks: list[Callable[[Concerned], None]] = []
         self._raised_alarms = RaisedAlarms(self.state)
         self._write_admission = WriteAdmission(
-            self.state, limits, self._raised_alarms, self._refuses_growth, self._admission
+            self.state,
+            limits,
+            self._raised_alarms,
+            self._refuses_growth,
+            self._admission,
+            self.shares,
         )
         self._recovered_index = sys.maxsize
         """The last log index on disk at the start.
@@ -735,6 +740,7 @@ class MemberNode:
         if applied.check is not None:
             self._health.integrity.checked(index, applied.check)
         self._admission.applied()
+        self._write_admission.applied(applied)
         self._proposals.forget_entry(index)
         self._proposals.applied(term, applied.outcomes)
         if applied.batches:
@@ -775,6 +781,7 @@ class MemberNode:
         self._proposals.state_replaced()
         self._hub.state_replaced()
         self.shares.quotas.state_replaced()
+        self._write_admission.state_replaced()
         self._admission.applied()
         self._accounts_changed(Concerned(everybody=True))
         self._health.state_replaced()

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+from coordinator.state.archive import FLAGS
 from coordinator.state.commands import (
     SEQUENCE_DIGITS,
     DeleteRange,
@@ -11,6 +14,7 @@ from coordinator.state.commands import (
     Txn,
     puts_in,
 )
+from coordinator.state.holdings import CATALOG
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import RangeResult
 
@@ -19,6 +23,16 @@ DELETED_KEYS_MAX = 1_000
 
 Change = tuple[bytes, int, int]
 """A tuple of a key, the change in the number of keys, and the change in bytes. Both numbers may be negative."""
+
+_CLAIM = re.compile(rb"(/(?:priority-)?queues/.+)/claims(/[^/]+)|(.+)/taken(/entry-[^/]+)")
+"""Matches a claim in a queue of the client library, or in kazoo's `LockingQueue`."""
+
+
+def item_claimed_by(key: bytes) -> bytes:
+    """Returns the key of the item on which a key is a claim; empty if it is no claim."""
+    if (found := _CLAIM.fullmatch(key)) is None:
+        return b""
+    return found[1] + b"/items" + found[2] if found[1] else found[3] + b"/entries" + found[4]
 
 
 def changes_of(op: Op | None, state: StateMachine) -> list[list[Change]]:
@@ -63,4 +77,17 @@ def _branch(ops: tuple[Op, ...], state: StateMachine) -> list[Change]:
             left -= len(found.kvs)
             for kv in found.kvs:
                 changes.setdefault(kv.key, (kv.key, -1, -len(kv.key) - len(kv.value)))
-    return [*numbered, *changes.values()]
+    return [*numbered, *map(_without_lent_room, changes.values())]
+
+
+def _without_lent_room(change: Change) -> Change:
+    """Leaves out the room that a key frees if a way out may have taken it (`node/writes/way_out.py`).
+
+    Otherwise a transaction could trade that room for other keys, and the way out could take it again, without end.
+    """
+    key, count, size = change
+    if size >= 0:
+        return change
+    if key.startswith((CATALOG, b"/system/")) or item_claimed_by(key):
+        return key, 0, 0
+    return (key, count, 0) if key.startswith(FLAGS) else change

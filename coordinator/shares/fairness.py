@@ -21,6 +21,7 @@ UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
 """While less than this fraction of a limit is used, the rule refuses no user."""
 ANONYMOUS_SHARE = 0.05
 """The fraction of a limit that all callers without a login may hold together."""
+SPARE_SHARE = 0.02
 
 WATCHES = "watches"
 SUBSCRIPTIONS = "subscriptions"
@@ -85,13 +86,15 @@ class Shares:
         user: str,
         held: Callable[[], int],
         more: int = 1,
+        *,
+        counted: bool = True,
     ) -> None:
         """Raises RequestError if taking `more` units of a resource would exceed a user's fair share.
 
         The caller must check separately that the total stays within `limit`.
 
         `total` is the amount that all users hold together. `held` returns the amount that this user holds, and is only
-        called if needed.
+        called if needed. Without `counted`, the caller passes the error to `count_refusal` if it does refuse.
         """
         if self.is_anonymous(user):
             if held() + more > anonymous_max(limit):
@@ -99,6 +102,7 @@ class Shares:
                     resource,
                     limit,
                     f"callers without a login hold their share of the {resource}: log in",
+                    counted,
                 )
         elif total + more > UNCONTESTED_SHARE * limit and self.competes(user):
             before_last = more - 1
@@ -108,10 +112,20 @@ class Shares:
                     limit,
                     f"the user {user!r} holds its fair share of the {resource}, of which all users together may have "
                     f"{limit}: use less, or ask an operator to raise the limit",
+                    counted,
                 )
 
-    def _refusal(self, resource: str, limit: int, message: str) -> RequestError:
-        self.refusals[resource] += 1
+    def count_refusal(self, error: RequestError) -> None:
+        """Counts an error for the metrics, if it is about a share or a quota."""
+        if error.reason == "SHARE_EXCEEDED":
+            self.refusals[error.details["resource"]] += 1
+        elif error.reason == "QUOTA_EXCEEDED":
+            kind = "user" if "user" in error.details else "prefix"
+            self.quotas.refusals[kind, error.details["resource"]] += 1
+
+    def _refusal(self, resource: str, limit: int, message: str, counted: bool) -> RequestError:
+        if counted:
+            self.refusals[resource] += 1
         details = {"resource": resource, "limit": str(limit), "applied": "no"}
         return RequestError(Status.RESOURCE_EXHAUSTED, "SHARE_EXCEEDED", message, details)
 
@@ -138,17 +152,21 @@ class Pool:
         """Whether the limit is reached."""
         return self.total >= self.limit
 
-    def take(self, user: str) -> None:
+    def take(self, user: str, *, spare: bool = False) -> None:
         """Takes one unit for a user. Raises RequestError if that exceeds the user's share or quota.
 
-        The caller must check separately that the total stays within the limit; see `full`.
+        The caller must check separately that the total stays within the limit; see `full`. With `spare`, the unit may
+        be needed for a way out (`node/writes/way_out.py`), and may exceed the share by `SPARE_SHARE` of the limit.
         """
         shares, held = self._shares, self.held.get(user, 0)
         quota = shares.quotas.users.get(user) if self.resource == WATCHES else None
         if quota is not None and quota.watches is not None and held >= quota.watches:
             raise shares.quotas.refusal("user", user, WATCHES, quota.watches)
         if not user or self.total >= self._uncontested:
-            shares.require(self.resource, self.limit, self.total, user, lambda: held)
+            extra = int(SPARE_SHARE * self.limit) if spare and user else 0
+            shares.require(
+                self.resource, self.limit, self.total - extra, user, lambda: held - extra
+            )
         self.held[user] = held + 1
         self.total += 1
 

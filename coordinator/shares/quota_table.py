@@ -48,10 +48,10 @@ class QuotaTable:
     def __init__(self, state: StateMachine) -> None:
         self._state = state
         self.users: dict[str, UserQuota] = {}
-        self.allowances: dict[str, tuple[float, float]] = {}
-        """The token bucket of each user with a write quota.
+        self.allowances: dict[str, dict[object, tuple[float, float]]] = {}
+        """The token buckets of each user with a write quota: that of the quota (None), and one for each way out.
 
-        It consists of the remaining writes, and the event loop's time at which they were last computed.
+        Each consists of the remaining writes, and the event loop's time at which they were last computed.
         """
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()

@@ -11,15 +11,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from coordinator.state.commands import Op, Put, RequestId, Txn, writes
+from coordinator.state.commands import Op, Put, RequestId
 from coordinator.state.results import Code, Failure
-
-SMALL_METADATA_BYTES_MAX = 64
-"""The most metadata with which a session can still be opened when the store has no space left.
-
-Clients need a session for the deletes that free space, because a write gets its request id from a session. Such
-sessions can't fill the store without bound, because the number of sessions has a limit of its own.
-"""
 
 _UPGRADE = "and the upgrade is finalized: see `coordctl status`"
 NEEDS_NEWER_VERSION = Failure(
@@ -77,16 +70,3 @@ class Description(msgspec.Struct, frozen=True, gc=False):
     """The first version of the state that supports the command."""
     too_early: Failure = NEEDS_NEWER_VERSION
     """The result of the command while the cluster uses an earlier version of the state."""
-
-    @property
-    def grows(self) -> bool:
-        """Whether the command may make the state larger.
-
-        Changes of users and roles don't count here, because operators need them in order to make room. Users and roles
-        have limits of their own.
-        """
-        if self.puts or self.adds_details or (self.session_bytes or 0) > SMALL_METADATA_BYTES_MAX:
-            return True
-        # The result of a transaction with a request id is stored for retries. If such a transaction only reads, it
-        # makes the state larger, and can free nothing.
-        return self.request is not None and isinstance(self.effect, Txn) and not writes(self.effect)

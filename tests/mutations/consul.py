@@ -152,7 +152,7 @@ MUTATIONS = [
     of(
         "a-repeated-report-keeps-its-session",
         "gateways/consul/services/edits",
-        "stored.session if stored else 0",
+        "stored.session if stored and reuse else 0",
         "0",
         "services a_repeated_report_is_a_keep_alive",
     ),

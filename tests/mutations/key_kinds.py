@@ -61,8 +61,8 @@ MUTATIONS = [
     Mutation("a-write-for-an-owner-is-checked", WRITING, "author is self._user", "True", KINDS),
     Mutation(
         "a-rehearsal-meets-a-quota-of-no-writes",
-        "coordinator/shares/admission.py",
-        "quota.writes_per_s == 0",
+        "coordinator/node/writes/admission.py",
+        "per_s == 0",
         "False",
         KINDS,
     ),

@@ -404,7 +404,7 @@ SESSIONS = [
     Mutation(
         "the-leader-accepts-a-kill-switch",
         "coordinator/node/writes/admission.py",
-        " and not self._kill_switches.admit(described)",
+        "and self._way_of(command, described, record=True) is None",
         "",
         "tests/unit/node/test_kill_switches.py",
     ),
@@ -634,7 +634,7 @@ UPKEEP = [
     Mutation(
         "no-space-at-the-member-that-accepts-a-write",
         "coordinator/node/writes/admission.py",
-        "if (why := self._no_space()) and self._grows(described):",
+        "if (why := self._no_space()) and needs_space(described, self._state):",
         "if False:",
         "tests/unit/node/test_space.py",
     ),

@@ -7,6 +7,8 @@ from tests.mutations.mutation import Mutation
 FAIRNESS = "tests/unit/shares/test_fairness.py"
 QUOTAS = "tests/unit/shares/test_quotas.py"
 SERVERS = "tests/unit/shares/test_servers.py"
+ALLOWANCE = "tests/unit/shares/test_allowance.py"
+TABLE = "tests/unit/shares/table/test_table.py"
 HOLDINGS = "tests/unit/state/test_holdings.py"
 
 
@@ -16,6 +18,28 @@ def of(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
 
 
 MUTATIONS = [
+    of(
+        "way-out-for-claims",
+        "node/writes/way_out",
+        "if put.session and size",
+        "if False and size",
+        TABLE,
+    ),
+    of(
+        "way-out-is-bounded",
+        "node/writes/admission",
+        "if charges.lacks_room:",
+        "if False:",
+        ALLOWANCE,
+    ),
+    of("way-out-is-not-traded", "shares/demand", "if size >= 0:", "if True:", ALLOWANCE),
+    of(
+        "a-refused-write-renews-nothing",
+        "catalog/writing/instance_sessions",
+        "if is_reusable(node, metadata, known, ttl_ms):",
+        "if await renew(node, metadata, known, ttl_ms, deadline):",
+        TABLE,
+    ),
     of(
         "users-leave-a-part-of-each-limit",
         "shares/fairness",
@@ -41,14 +65,14 @@ MUTATIONS = [
     Mutation(
         "writes-in-progress-count",
         "coordinator/node/writes/admission.py",
-        "if reservation:",
+        "if charges.reservation:",
         "if False:",
         "tests/unit/shares/test_quotas.py",
     ),
     Mutation(
         "repeated-writes-pass-quotas",
-        "coordinator/shares/admission.py",
-        "self._state.has_result(command.request)",
+        "coordinator/node/writes/way_out.py",
+        "state.has_result(command.request)",
         "False",
         "tests/unit/shares/test_quotas.py",
     ),

@@ -67,7 +67,8 @@ PACKAGES = {
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
-        "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions coordinator_common.key_ttl",
+        "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions coordinator_common.key_ttl "
+        "coordinator_common.quota_keys coordinator_common.service_reader coordinator_common.service_rules",
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.

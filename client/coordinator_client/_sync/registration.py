@@ -405,8 +405,17 @@ class Registration(Opening):
         state = InstanceState(status, note)
         state.to_json()
         self._check_process()
+        before, unwritten = self._instance.state, self._state_unwritten
         with self._tolerating_shutdown():
-            self._write_state(self._choose_state(state))
+            try:
+                self._write_state(self._choose_state(state))
+            except errors.LimitExceeded:
+                # A refused state must not take effect later, when the instance registers again.
+                with self._mutex:
+                    if self._final_state is None and self._instance.state == state:
+                        self._instance = changed(self._instance, state=before)
+                        self._state_unwritten = unwritten
+                raise
 
     @contextlib.contextmanager
     def _tolerating_shutdown(self) -> Iterator[None]:

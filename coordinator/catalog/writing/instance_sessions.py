@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 
 from coordinator.catalog.instances import portable_id, portable_service
-from coordinator.errors import OutcomeUnknown, RequestError
+from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import close_session, new_session_id, open_session
 from coordinator.state.commands import SessionClose
@@ -60,13 +60,17 @@ async def kept_alive(
     deadline: float,
     grace_ms: int | None = None,
 ) -> AsyncIterator[int]:
-    """Yields the id of a session that has its full TTL left.
+    """Yields the id of a session for the block's write, which then has its full TTL left.
 
-    That is the session `known` if `renew` can renew it, and otherwise a newly opened session. A newly opened session is
-    closed again if the block raises or is cancelled.
+    That is the session `known` if `is_reusable`. It is renewed only after the block, so that a refused write does not
+    prolong what it was to replace. If it has ended meanwhile, the error is one that `unless_ended` suppresses.
+
+    Otherwise a session is opened, and closed again if the block raises or is cancelled.
     """
-    if session := await renew(node, metadata, known, ttl_ms, deadline):
-        yield session
+    if is_reusable(node, metadata, known, ttl_ms):
+        yield signed_id(session_id(known))
+        if not await renew(node, metadata, known, ttl_ms, deadline):
+            raise RequestError(Status.NOT_FOUND, "SESSION_NOT_FOUND", "the session has just ended")
         return
     # The id is chosen here, so that the session can be closed even if the reply to opening it is lost.
     session = new_session_id()
@@ -84,6 +88,22 @@ async def kept_alive(
         if opened or not refused:
             _close_soon(node, session, ttl_ms)
         raise
+
+
+def is_reusable(node: Node, metadata: Metadata, session: int, ttl_ms: int) -> bool:
+    """Returns whether a session exists with this metadata and TTL, as far as this member knows."""
+    found = session_with(node, metadata, session)
+    return found is not None and found.ttl_ms == ttl_ms
+
+
+@contextlib.contextmanager
+def unless_ended() -> Iterator[None]:
+    """Leaves the block without an error if its session has ended. The caller then writes again, with a new session."""
+    try:
+        yield
+    except RequestError as error:
+        if error.reason != "SESSION_NOT_FOUND":
+            raise
 
 
 async def renew(

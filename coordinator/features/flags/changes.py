@@ -27,10 +27,9 @@ async def change_flag(
     try:
         outcome = await node.propose(Write(Txn((unchanged,), (put,))), deadline)
     except RequestError as error:
-        # A cluster that is over its space quota still accepts a write that switches a flag off, but only if the flag
-        # has not changed since it was read. A concurrent change therefore shows up as SPACE_QUOTA. Read the flag again
-        # to detect that case.
-        if error.reason == "SPACE_QUOTA":
+        # A write that switches a flag off passes the limits, but only if the flag has not changed since it was read. A
+        # concurrent change therefore shows up as a refusal. Read the flag again to detect that case.
+        if error.reason in ("SPACE_QUOTA", "QUOTA_EXCEEDED", "SHARE_EXCEEDED"):
             await node.read(local=False, min_revision=0, deadline=deadline)
             if node.state.get(key) != stored.kv:
                 return None

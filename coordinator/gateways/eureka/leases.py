@@ -170,7 +170,11 @@ async def register(
 
     found, metadata = stored.current(node), instance_sessions.metadata_of(stored.service, stored.id)
     ttl_ms, known = _ttl_ms(node, report.details), found.session if found else 0
-    async with instance_sessions.kept_alive(node, metadata, known, ttl_ms, deadline) as session:
+    with instance_sessions.unless_ended():
+        async with instance_sessions.kept_alive(node, metadata, known, ttl_ms, deadline) as session:
+            await write(session)
+        return
+    async with instance_sessions.kept_alive(node, metadata, 0, ttl_ms, deadline) as session:
         await write(session)
 
 

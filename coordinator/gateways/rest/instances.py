@@ -105,11 +105,25 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
     metadata = instance_sessions.metadata_of(instance.service, instance.id)
     # Reuse the instance's session only for the same process. A new process with the same instance id gets a new
     # session, so that the old process can't remove the new instance.
-    if found is not None and not is_successor(found.value, definition):
+    if (
+        found is not None
+        and not is_successor(found.value, definition)
+        and instance_sessions.is_reusable(node, metadata, found.session, ttl_ms)
+    ):
         revision = found.mod_revision
-        session = await instance_sessions.renew(
-            node, metadata, found.session, ttl_ms, call.deadline_s()
-        )
+        # The renewal comes last, so that a refused write does not prolong the old registration.
+        with instance_sessions.unless_ended():
+            if found.value != definition or not keep_state:
+                revision, _ = await registration.register(
+                    node,
+                    instance,
+                    call.deadline_s(),
+                    session=signed_id(found.session),
+                    keep_state=keep_state,
+                )
+            session = await instance_sessions.renew(
+                node, metadata, found.session, ttl_ms, call.deadline_s()
+            )
     if found is None or not session:
         revision, session = await registration.register_with_ttl(
             node, instance, ttl_ms, call.deadline_s(), keep_state=keep_state, may_be_new=True
@@ -118,10 +132,6 @@ async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Re
             await instance_sessions.close_if_unused(
                 node, metadata, signed_id(found.session), call.deadline_s()
             )
-    elif found.value != definition or not keep_state:
-        revision, session = await registration.register(
-            node, instance, call.deadline_s(), session=session, keep_state=keep_state
-        )
     registered = Registered(revision=revision, session=str(session), ttl_s=body.ttl_s)
     return Reply(registered, 201 if found is None else 200)
 

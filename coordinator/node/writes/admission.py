@@ -8,24 +8,48 @@ were checked earlier, with the same description (`access/user_node.py`).
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from coordinator.errors import RequestError, Status, too_many_bytes, unknown_command
 from coordinator.node.serving.requests import check_put
-from coordinator.node.writes.kill_switches import KillSwitches
+from coordinator.node.writes import allowance
+from coordinator.node.writes.kill_switches import Repeats
 from coordinator.node.writes.proposals import Proposals
 from coordinator.node.writes.raised_alarms import RaisedAlarms
 from coordinator.node.writes.space import refusal
 from coordinator.node.writes.transaction_caps import TransactionCaps
+from coordinator.node.writes.way_out import Way, is_retry, needs_space, way_of
 from coordinator.settings.core import Limits
-from coordinator.shares.admission import Admission
+from coordinator.shares import quotas
+from coordinator.shares.admission import Admission, Reservation
+from coordinator.shares.fairness import Shares
 from coordinator.state import schemas
-from coordinator.state.commands import UNREADABLE, Command, Put, Txn, decode_command
+from coordinator.state.commands import UNREADABLE, Command, Put, SessionOpen, Txn, decode_command
 from coordinator.state.description import NEEDS_NEWER_VERSION, Description
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, VERSION
-from coordinator.state.results import Outcome
-from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
+from coordinator.state.results import Applied, Outcome
+
+
+@dataclass(slots=True)
+class _Charges:
+    """What a command takes. Nothing is charged before it is proposed, so that a refused command has no effect."""
+
+    reservation: Reservation = field(default_factory=dict)
+    bucket: tuple[Way | None, int] | None = None
+    """The name and the rate of the token bucket that pays for the command."""
+    way: Way | None = None
+    """Set if the command passes a limit as a way out."""
+    lacks_room: bool = False
+    sessions: allowance.LentSessions | None = None
+
+
+def _is_limited(command: Description) -> bool:
+    """Returns whether quotas and shares apply to a command: they do to the writes and new sessions of clients."""
+    adds = command.effect is not None or command.session_bytes is not None
+    return adds and command.author not in (None, SYSTEM)
 
 
 class WriteAdmission:
@@ -38,6 +62,7 @@ class WriteAdmission:
         alarms: RaisedAlarms,
         no_space: Callable[[], str],
         admission: Admission,
+        shares: Shares,
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none."""
         self._state = state
@@ -46,7 +71,26 @@ class WriteAdmission:
         self._alarms = alarms
         self._no_space = no_space
         self._admission = admission
-        self._kill_switches = KillSwitches(state)
+        self._shares = shares
+        self._repeats = Repeats(state)
+        self._bytes = allowance.LentBytes(state)
+        self._sessions = allowance.LentSessions(state, allowance.SESSIONS_MAX)
+        self._extra_sessions = allowance.LentSessions(state, allowance.EXTRA_SESSIONS_MAX)
+        self._open_writes = Counter[allowance.Account]()
+
+    def applied(self, applied: Applied) -> None:
+        """Returns to the allowances what a log entry has freed."""
+        if self._bytes.loans:
+            self._bytes.changed(event.key for batch in applied.batches for event in batch.events)
+        if applied.ended:
+            self._sessions.pay_back(applied.ended)
+            self._extra_sessions.pay_back(applied.ended)
+
+    def state_replaced(self) -> None:
+        """Returns to the allowances what is gone after a snapshot has replaced the state."""
+        self._bytes.changed(list(self._bytes.loans))
+        for each in self._sessions, self._extra_sessions:
+            each.pay_back([id for id in each.loans if self._state.session(id) is None])
 
     def offer(
         self,
@@ -57,23 +101,125 @@ class WriteAdmission:
     ) -> asyncio.Future[Outcome]:
         """Checks a command and passes it on to `Proposals.offer`. Raises RequestError if the command is refused."""
         described = self._checked(command)
-        if (why := self._no_space()) and self._grows(described):
-            if not self._kill_switches.admit(described):
-                raise refusal(why)
-            return proposals.offer(command, deadline, denied)
-        reservation = self._admission.admit(described)
-        outcome = proposals.offer(command, deadline, denied)
-        if reservation:
-            self._admission.reserve(reservation, outcome)
+        charges = None
+        if self._no_space() or self._extra_sessions.loans or self._admission.concerns(described):
+            try:
+                charges = self._decide(command, described)
+            except RequestError as error:
+                self._shares.count_refusal(error)
+                raise
+        outcome = proposals.offer(command, deadline, denied, self._beyond_share)
+        if charges is not None:
+            self._charge(charges, command, described, outcome)
+        if _is_limited(described):
+            self._shares.count_write(described.author or "")
         return outcome
 
     def rehearse(self, command: Command) -> None:
-        """Raises RequestError as `offer` would, but takes nothing from a quota."""
+        """Raises RequestError as `offer` would, regardless of the current write rate. Takes nothing from a quota."""
+        self._decide(command, self._checked(command), dry=True)
+
+    def _decide(self, command: Command, described: Description, *, dry: bool = False) -> _Charges:
+        """Raises RequestError if a limit refuses a command, unless it is a way out that its allowance covers."""
+        charges, author, limited = _Charges(), described.author or "", _is_limited(described)
+        if is_retry(described, self._state):
+            return charges
+
+        def way_past(error: RequestError) -> Way:
+            way = charges.way = charges.way or self._way_of(command, described)
+            if way is None:
+                raise error
+            if described.session_bytes is not None:
+                charges.sessions = charges.sessions or self._sessions
+                if not charges.sessions.covers((author, way)):
+                    raise error
+            return way
+
+        try:
+            if limited:
+                charges.reservation |= self._check_sessions(described, author)
+        except RequestError as error:
+            charges.sessions = self._extra_sessions
+            if way_past(error) is Way.WORKER_SESSION:
+                raise
+        try:
+            if (why := self._no_space()) and needs_space(described, self._state):
+                raise refusal(why)
+            if limited:
+                charges.reservation |= self._admission.check_room(described, author)
+        except RequestError as error:
+            charges.lacks_room = True
+            if not self._bytes.covers((author, way_past(error)), described.puts):
+                raise
+        quota = self._shares.quotas.users.get(author) if limited else None
+        if quota is not None and (per_s := quota.writes_per_s) is not None:
+            charges.bucket = None, per_s
+            if per_s == 0 or not (dry or self._admission.has_token(author, *charges.bucket)):
+                too_fast = quotas.exceeded("user", author, "writes_per_s", per_s)
+                charges.bucket = way_past(too_fast), allowance.WRITES_PER_S
+                if not (dry or self._admission.has_token(author, *charges.bucket)):
+                    raise too_fast
+        return charges
+
+    def _check_sessions(self, command: Description, author: str) -> Reservation:
+        if command.session_bytes is not None:
+            return self._admission.check_sessions(author)
+        # A session beyond the limit serves only ways out, until there is room for it.
+        extra = self._extra_sessions
+        for id in (command.numbered_in, *command.sessions) if extra.loans else ():
+            if (account := extra.loans.get(id)) is not None:
+                self._admission.check_sessions(account[0], extra.count_of(account[0]))
+                extra.pay_back((id,))
+        return {}
+
+    def _way_of(
+        self, command: Command, described: Description, *, record: bool = False
+    ) -> Way | None:
+        way = way_of(command, described, self._state)
+        if way is Way.FLAG_OFF:
+            return (
+                way
+                if self._repeats.admit(described.effect, described.puts[0], record=record)
+                else None
+            )
+        return way
+
+    def _charge(
+        self,
+        charges: _Charges,
+        command: Command,
+        described: Description,
+        outcome: asyncio.Future[Outcome],
+    ) -> None:
+        author = described.author or ""
+        if charges.reservation:
+            self._admission.reserve(charges.reservation, outcome)
+        if charges.bucket is not None:
+            self._admission.has_token(author, *charges.bucket, take=True)
+        if charges.way is None:
+            return
+        if charges.way is Way.FLAG_OFF:
+            self._repeats.admit(described.effect, described.puts[0], record=True)
+        if charges.lacks_room:
+            self._bytes.lend((author, charges.way), described.puts, outcome)
+        if charges.sessions is not None and isinstance(command, SessionOpen):
+            charges.sessions.lend((author, charges.way), command.id, outcome)
+
+    def _beyond_share(self, command: Command, outcome: asyncio.Future[Outcome]) -> bool:
+        """Lets a few ways out pass their author's share of the writes in progress; returns whether this one does."""
         described = self._checked(command)
-        if not ((why := self._no_space()) and self._grows(described)):
-            self._admission.rehearse(described)
-        elif not self._kill_switches.admit(described):
-            raise refusal(why)
+        if (way := way_of(command, described, self._state)) is None:
+            return False
+        account = described.author or "", way
+        if self._open_writes[account] >= allowance.OPEN_WRITES_MAX:
+            return False
+
+        def give_back(_: object) -> None:
+            self._open_writes -= Counter((account,))
+
+        self._open_writes[account] += 1
+        outcome.add_done_callback(give_back)
+        return True
 
     def _checked(self, command: Command) -> Description:
         described = self._state.describe(command)
@@ -91,24 +237,15 @@ class WriteAdmission:
     def needs_space(self, encoded: bytes) -> bool:
         """Returns whether the leader must refuse a forwarded command while the state's quota or the disks are full."""
         try:
-            described = self._state.describe(decode_command(encoded))
+            described = self._state.describe(command := decode_command(encoded))
         except UNREADABLE:
             return False  # A command that can't be decoded changes nothing.
+        # The member that has forwarded a way out has charged it to the allowance.
         return described is None or (
-            self._grows(described) and not self._kill_switches.admit(described)
+            needs_space(described, self._state)
+            and not is_retry(described, self._state)
+            and self._way_of(command, described, record=True) is None
         )
-
-    def _grows(self, command: Description) -> bool:
-        state, request = self._state, command.request
-        if request is None or command.effect is None:
-            return command.grows
-        if state.has_result(request):
-            return False  # A client that repeats a write must learn that it was applied.
-        # A numbered write is a write whose result the state stores, so that a retry is not applied twice. The result of
-        # a delete may contain the deleted keys. So such a delete counts as growth once the stored results have reached
-        # their size limit.
-        full = state.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
-        return command.grows or (full and returns_keys(command.effect))
 
     def _check_sizes(self, command: Description) -> None:
         size_max = self._limits.session_metadata_size_bytes_max

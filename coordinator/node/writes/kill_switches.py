@@ -1,4 +1,4 @@
-"""Lets feature flags be turned off while other writes are refused for lack of space.
+"""Recognises the writes that turn a feature flag off, which are a way out (`way_out.py`).
 
 A flag can be on in several ways, such as by its default variant, a rule or a rollout. A write is only accepted if it
 removes at least one of these ways from an existing flag, and adds none. While space is short, no write can turn the
@@ -16,6 +16,7 @@ from coordinator.state.archive import FLAGS
 from coordinator.state.commands import (
     UNREADABLE,
     Compare,
+    Op,
     Operator,
     Put,
     Range,
@@ -23,7 +24,6 @@ from coordinator.state.commands import (
     Target,
     Txn,
 )
-from coordinator.state.description import Description
 from coordinator.state.machine import StateMachine
 from coordinator_common.flags.definitions import SWITCHED_OFF
 
@@ -94,43 +94,42 @@ def _ways_on(value: bytes) -> frozenset[str]:
     return frozenset(way for way, used in ways.items() if used)
 
 
-class KillSwitches:
-    """Decides which writes that add data are accepted in spite of a lack of space."""
+def turns_off(op: Op, state: StateMachine) -> bool:
+    """Returns whether an operation does nothing but turn a flag off."""
+    txn = op if isinstance(op, Txn) else Txn((), (op,))
+    if len(txn.success) != 1 or not all(isinstance(op, Range) for op in txn.failure):
+        return False
+    (put,) = txn.success
+    if not isinstance(put, Put) or put.sequence or put.keep_value:
+        return False
+    old = state.get(put.key) if put.key.startswith(FLAGS) else None
+    if old is None or len(put.value) > len(old.value) + GROWTH_BYTES_MAX:
+        return False
+    # The only condition allowed is that the flag is unchanged. With any other condition, the transaction could fail
+    # again and again, and each attempt would add its result to the results that the state stores for retries.
+    unchanged = Compare(Selector(put.key), Operator.EQUAL, Target.MOD_REVISION, old.mod_revision)
+    if txn.compares not in ((), (unchanged,)):
+        return False
+    return _ways_on(put.value) < _ways_on(old.value)
+
+
+class Repeats:
+    """Remembers the recent unconditional writes that turned a flag off; see `REPEAT_S`."""
 
     def __init__(self, state: StateMachine) -> None:
         self._state = state
         self._loop = asyncio.get_running_loop()
         self._admitted_at: dict[tuple[bytes, int], float] = {}
-        """When each recent unconditional write was admitted, by the flag's key and the revision that it replaces."""
+        """When each write was admitted, by the flag's key and the revision that it replaces."""
 
-    def admit(self, command: Description) -> bool:
-        """Returns whether a command does nothing but turn a flag off, and may be proposed."""
-        if (op := command.effect) is None:
-            return False
-        txn = op if isinstance(op, Txn) else Txn((), (op,))
-        if len(txn.success) != 1 or not all(isinstance(op, Range) for op in txn.failure):
-            return False
-        (put,) = txn.success
-        if not isinstance(put, Put) or put.sequence or put.keep_value:
-            return False
-        old = self._state.get(put.key) if put.key.startswith(FLAGS) else None
-        if old is None or len(put.value) > len(old.value) + GROWTH_BYTES_MAX:
-            return False
-        # The only condition allowed is that the flag is unchanged. With any other condition, the transaction could fail
-        # again and again, and each attempt would add its result to the results that the state stores for retries.
-        unchanged = Compare(
-            Selector(put.key), Operator.EQUAL, Target.MOD_REVISION, old.mod_revision
-        )
-        if txn.compares not in ((), (unchanged,)):
-            return False
-        return _ways_on(put.value) < _ways_on(old.value) and (
-            bool(txn.compares) or self._take_turn((put.key, old.mod_revision))
-        )
-
-    def _take_turn(self, key: tuple[bytes, int]) -> bool:
-        now = self._loop.time()
+    def admit(self, op: Op | None, put: Put, *, record: bool) -> bool:
+        """Returns whether `op`, whose only put is `put`, repeats no recent write."""
+        if (isinstance(op, Txn) and op.compares) or (old := self._state.get(put.key)) is None:
+            return True
+        key, now = (put.key, old.mod_revision), self._loop.time()
         self._admitted_at = {k: at for k, at in self._admitted_at.items() if now - at < REPEAT_S}
         if key in self._admitted_at:
             return False
-        self._admitted_at[key] = now
+        if record:
+            self._admitted_at[key] = now
         return True

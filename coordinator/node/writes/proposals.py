@@ -188,11 +188,16 @@ class Proposals:
     # --- sending ----------------------------------------------------------------------------------
 
     def offer(
-        self, command: Command, deadline: float, denied: Callable[[], RequestError] | None = None
+        self,
+        command: Command,
+        deadline: float,
+        denied: Callable[[], RequestError] | None = None,
+        beyond_share: Callable[[Command, asyncio.Future[Outcome]], bool] = lambda *_: False,
     ) -> asyncio.Future[Outcome]:
         """Proposes a command; see `UncheckedNode.offer`.
 
-        Raises RequestError if the command is too large, or if too many proposals are open.
+        Raises RequestError if the command is too large, or if too many proposals are open. `beyond_share` is asked
+        whether the command may pass if its author has used up its share of them.
         """
         number = self._number + 1
         data = encode_proposal(self._member_id, number, command)
@@ -210,7 +215,8 @@ class Proposals:
         backlog = self._backlog
         if count >= backlog.counted_from or size >= backlog.counted_from_bytes:
             author = getattr(command, "author", "")
-            if not backlog.take(author, len(data), count, size, pending.future):
+            within = backlog.take(author, len(data), count, size, pending.future)
+            if not within and not beyond_share(command, pending.future):
                 raise _too_many("this user has too many open writes on this member; try again")
         self._enqueue(pending, number, data)
         return pending.future

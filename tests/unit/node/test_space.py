@@ -90,7 +90,6 @@ def alarms(bus: Bus, node: int) -> list[tuple[AlarmKind, int]]:
 @pytest.mark.parametrize("command", [*GROWING, *FREEING])
 async def test_which_commands_add_data(bus: Bus, command: Command) -> None:
     node = bus.nodes[0]
-    assert node.state.describe(command).grows == (command in GROWING)
     assert node._write_admission.needs_space(encode_command(command)) == (command in GROWING)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from coordinator.access.user_node import UserNode
 from coordinator.node.reads.watches import Filter
+from coordinator.node.writes import allowance
 from coordinator.shares.connections import Connections
 from coordinator.state import sessions
 from coordinator.state.commands import (
@@ -123,6 +124,7 @@ async def test_space():
         await put(t.ann, b"/a/0", value[1:])
         session = opening()
         await run(t.ann, session)
+        assert await until_refused(lambda _: run(t.ann, opening())) == allowance.SESSIONS_MAX - 1
         with refused("SHARE_EXCEEDED", "'ann' holds its fair share of the bytes of the state"):
             await run(t.ann, opening())
         await run(t.ann, Write(DeleteRange(with_prefix(b"/a/1")), RequestId(session.id, 1)))

@@ -548,15 +548,17 @@ class Editor:
         self, user: UserNode, node: str, address: str, change: Change, deadline: float
     ) -> list[Draft]:
         """Applies a change, and retries if another request has changed the same services meanwhile."""
-        system = self._system
+        system, reuse = self._system, True
         for _ in range(writes.ATTEMPTS_MAX):
             await user.read(local=False, min_revision=0, deadline=deadline)
             await system.catalog.reach(system.node.state.revision, deadline)
             edited = NodeEdit(system, user, node, address)
             change(edited)
-            with field_errors():
-                if await _write(user, system, drafts := edited.finish(), deadline):
+            with field_errors(), instance_sessions.unless_ended():
+                if await _write(user, system, drafts := edited.finish(), deadline, reuse):
                     return drafts
+                continue
+            reuse = False
         raise ConsulError(500, "Other requests keep changing the same service; try again")
 
 
@@ -583,8 +585,13 @@ def _checked(user: UserNode, system: User, drafts: list[Draft]) -> list[Operatio
     return operations
 
 
-async def _write(user: UserNode, system: User, drafts: list[Draft], deadline: float) -> bool:
-    """Writes the drafts in one transaction. Returns False if a stored definition has changed since it was read."""
+async def _write(
+    user: UserNode, system: User, drafts: list[Draft], deadline: float, reuse: bool
+) -> bool:
+    """Writes the drafts in one transaction. Returns False if a stored definition has changed since it was read.
+
+    Without `reuse`, the results of TTL checks get new sessions.
+    """
     operations = _checked(user, system, drafts)
     compares, sessions = [], set[int]()
     for draft in drafts:
@@ -600,7 +607,7 @@ async def _write(user: UserNode, system: User, drafts: list[Draft], deadline: fl
         for key, value, ttl_ms in (each for draft in drafts for each in _results(draft)):
             stored, session = system.node.state.get(key), 0
             if ttl_ms is not None:
-                known = stored.session if stored else 0
+                known = stored.session if stored and reuse else 0
                 kept = instance_sessions.kept_alive(user, TTL_SESSION, known, ttl_ms, deadline)
                 sessions.add(session := await stack.enter_async_context(kept))
             if stored is None or (stored.value, stored.session) != (value, session):

@@ -412,7 +412,9 @@ class FrontConnection(asyncio.Protocol):
                 self._user = users.identify(self, call)
             # Unary calls of anonymous clients are not limited, because logging in is such a call.
             if self._user or (self._user is None and not call.route.unary):
-                users.calls.take(self._user or "")
+                # Unary calls, keep-alives and pipelines may carry a way out, and their requests are not read yet.
+                spare = call.route.unary or call.route.urgent or call.route.name == "Run"
+                users.calls.take(self._user or "", spare=spare)
                 call.holder = self._user or ""
         except RequestError as error:
             self.abort_call(call, status_of_error(error))

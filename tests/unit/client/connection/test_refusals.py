@@ -68,7 +68,7 @@ def refuse_writes(stage, monkeypatch, errors):
             if error := next(left, None):
                 raise error
 
-        monkeypatch.setattr(node._admission, "admit", admit)
+        monkeypatch.setattr(node._write_admission, "_check_sizes", admit)
     return asked
 
 

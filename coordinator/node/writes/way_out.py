@@ -1,0 +1,183 @@
+"""Decides which commands pass although a quota, a fair share or a rate limit is reached, or the cluster is full.
+
+A *way out* is a command that frees space, ends work, or takes something broken out of service. It is recognised by what
+it does to the keys, so the rules hold for all clients and interfaces. `allowance.py` bounds what such commands may add.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from coordinator.node.writes.kill_switches import GROWTH_BYTES_MAX, turns_off
+from coordinator.shares.demand import item_claimed_by
+from coordinator.state import commands as c
+from coordinator.state.archive import FLAGS
+from coordinator.state.description import Description
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import SYSTEM
+from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
+from coordinator_common import quota_keys
+from coordinator_common import service_rules as services
+from coordinator_common.service_reader import parse_state
+
+SMALL_BYTES_MAX = 64
+"""The size limit for the value of a claim, and for the metadata of a worker's session."""
+REPORT_BYTES_MAX = 12 * services.NOTE_SIZE_MAX + 256
+"""The size of a state with the longest note, in which JSON may take 12 bytes for a character."""
+PUTS_MAX = 256
+OWN_RESULTS_SIZE_BYTES_MAX = 32 << 20
+"""The limit on a user's stored results, for commands that return only the values which they work on."""
+
+_CONTROLS = (quota_keys.ROOT, b"/system/revoked/", b"/system/checks/")
+_WEBHOOKS = b"/system/webhooks/"
+_ALIAS = b'"kind":"alias"'
+
+
+class Way(enum.Enum):
+    """The kinds of ways out. Each has an allowance of its own, so that heavy use of one does not close the others."""
+
+    FREE = enum.auto()
+    """Deletes keys, shortens values, closes a session, or releases a lock of Consul."""
+    CLAIM = enum.auto()
+    HEALTH = enum.auto()
+    """Reports on a registered instance. That includes its recovery, or a service would run out of instances."""
+    FLAG_OFF = enum.auto()
+    CONTROL = enum.auto()
+    """Changes a quota or rights, revokes a certificate, pauses a webhook, or lets a node take over health checks."""
+    WORKER_SESSION = enum.auto()
+    """Opens a session that can own claims. It looks like any other, so the limits on the number of sessions hold."""
+    REQUEST_SESSION = enum.auto()
+    """Opens the session without which the client library sends no write."""
+    CHECK_SESSION = enum.auto()
+    """Opens the session that owns the result of a TTL check."""
+
+
+def needs_space(command: Description, state: StateMachine) -> bool:
+    """Returns whether a full cluster refuses a command unless it is a way out.
+
+    Small sessions, users and roles don't count, because their numbers have limits of their own.
+    """
+    if command.puts or command.adds_details or (command.session_bytes or 0) > SMALL_BYTES_MAX:
+        return True
+    if command.request is None or command.effect is None:
+        return False
+    # The result of a numbered write is stored for retries, with the keys that it returns.
+    full = state.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
+    return not c.writes(command.effect) or (full and returns_keys(command.effect))
+
+
+def is_retry(command: Description, state: StateMachine) -> bool:
+    """Returns whether a write was applied before. No limit refuses it, because its client must learn the result."""
+    return command.request is not None and state.has_result(command.request)
+
+
+def way_of(command: c.Command, described: Description, state: StateMachine) -> Way | None:
+    """Returns which way out a command is, or None if it is none."""
+    if type(command) is c.SessionOpen:
+        return _way_of_session(dict(command.metadata), described.session_bytes or 0)
+    if isinstance(command, c.SessionClose):
+        return Way.FREE
+    if isinstance(command, c.ChangeAccounts):
+        return Way.CONTROL
+    op, puts = described.effect, described.puts
+    if op is None or not c.writes(op) or described.adds_details or len(puts) > PUTS_MAX:
+        return None
+    if turns_off(op, state):
+        return Way.FLAG_OFF
+    if described.request is not None and not _result_fits(op, described.author or "", state):
+        return None
+    ways = [_way_of_put(put, described, state) for put in puts]
+    if Way.HEALTH in ways:
+        # Eureka and Consul write the definition together with the state.
+        ways = [way for way, put in zip(ways, puts, strict=True) if not _redefines(put, state)]
+        return None if None in ways else Way.HEALTH
+    return None if None in ways else next((way for way in ways if way is not Way.FREE), Way.FREE)
+
+
+def _way_of_session(metadata: dict[str, str], size_bytes: int) -> Way | None:
+    if metadata == {"purpose": "numbered writes"}:
+        return Way.REQUEST_SESSION
+    if metadata == {"keep_alive": "by a TTL check of Consul"} or (
+        metadata.keys() == {"service", "instance", "check"} and size_bytes <= GROWTH_BYTES_MAX
+    ):
+        return Way.CHECK_SESSION
+    return Way.WORKER_SESSION if size_bytes <= SMALL_BYTES_MAX else None
+
+
+def _result_fits(op: c.Op, author: str, state: StateMachine) -> bool:
+    held = (state.session_holdings.of(author) if author else state).results_size_bytes
+    if held < RESULTS_SIZE_BYTES_MAX or not returns_keys(op):
+        return True
+    compared = {each.selector for each in op.compares} if isinstance(op, c.Txn) else set()
+    return held < OWN_RESULTS_SIZE_BYTES_MAX and all(
+        leaf.keys_only or leaf.count_only or leaf.selector in compared
+        for leaf in c.leaves_of(op)
+        if isinstance(leaf, c.Range)
+    )
+
+
+def _way_of_put(put: c.Put, command: Description, state: StateMachine) -> Way | None:
+    key, size, old = put.key, len(put.value), state.get(put.key)
+    if put.sequence or put.keep_value or key.startswith(FLAGS):
+        return None
+    if key.startswith(_CONTROLS) and size <= GROWTH_BYTES_MAX:
+        return Way.CONTROL
+    if command.author == SYSTEM and key.startswith(_WEBHOOKS) and b'"paused":true' in put.value:
+        return Way.CONTROL
+    if put.session and size <= SMALL_BYTES_MAX and (item := item_claimed_by(key)):
+        return Way.CLAIM if _exists(item, command, state) else None
+    if _reports_health(put, command, state):
+        return Way.HEALTH
+    unlocks = isinstance(put, c.EntryPut) and put.verb is c.Verb.UNLOCK
+    if old is not None and (size < len(old.value) or (unlocks and size == len(old.value))):
+        return Way.FREE
+    return None
+
+
+def _exists(key: bytes, command: Description, state: StateMachine) -> bool:
+    """Returns whether a key exists, or the command writes only if it does. The loser of a race thus gets its answer."""
+    if state.get(key) is not None:
+        return True
+    txn = command.effect
+    if not isinstance(txn, c.Txn) or len(command.puts) > 1 or any(map(c.writes, txn.failure)):
+        return False
+    return any(
+        each.selector == c.Selector(key)
+        and isinstance(each.operand, int)
+        and (each.operator, min(each.operand, 1))
+        in ((c.Operator.EQUAL, 1), (c.Operator.NOT_EQUAL, 0), (c.Operator.GREATER, 0))
+        for each in txn.compares
+    )
+
+
+def _definition_key(service: str, id: str) -> bytes:
+    return f"{services.ROOT}{service}/{services.DEFINITIONS}/{id}".encode()
+
+
+def _reports_health(put: c.Put, command: Description, state: StateMachine) -> bool:
+    old = state.get(put.key)
+    if old is not None and _redefines(put, state):
+        # The maintenance of a machine reaches its services through an alias check that each of them gets.
+        return put.value.count(_ALIAS) > old.value.count(_ALIAS)
+    if len(put.value) > REPORT_BYTES_MAX:
+        return False
+    if (check := services.split_check_key(put.key)) is not None:
+        definition = state.get(_definition_key(*check[:2]))
+        declared = definition is not None and f'"{check[2]}"'.encode() in definition.value
+        return declared and parse_state(put.value).status in services.RESULTS
+    service, kind, id = services.split_key(put.key) or ("", "", "")
+    if kind != services.STATES:
+        return False
+    values = [put.value] if old is None else [put.value, old.value[:REPORT_BYTES_MAX]]
+    return any(parse_state(each).status not in services.HEALTHY for each in values) and (
+        service == services.NODES or _exists(_definition_key(service, id), command, state)
+    )
+
+
+def _redefines(put: c.Put, state: StateMachine) -> bool:
+    """Returns whether a put adds little to the definition of an instance, or creates the record of a machine."""
+    service, kind, _ = services.split_key(put.key) or ("", "", "")
+    old = state.get(put.key)
+    if put.sequence or kind != services.DEFINITIONS or (old is None and service != services.NODES):
+        return False
+    return len(put.value) <= (len(old.value) if old else 0) + GROWTH_BYTES_MAX

@@ -1,0 +1,34 @@
+"""A team reaches its quotas, and gets out again without an operator."""
+
+from __future__ import annotations
+
+from random import Random
+
+from coordinator_client import aio
+from tests.cluster.registrants import HOST, SETTLE_S
+from tests.ordinary_day.day import Day
+from tests.ordinary_day.events import event
+from tests.ordinary_day.model import TTL_S
+
+
+@event()
+async def backlog_at_its_quota(day: Day, random: Random) -> None:
+    """A queue at its quota is worked off, and an instance at its quota reports `critical`. Nothing is refused."""
+    root, shop, count = day.production.clients["root"], day.clients["shop"], random.randint(5, 15)
+    queue, results = shop.queue("shop.backlog"), "/services/shop/checks/worker/"
+    await root.set_quota(prefix=queue.prefix, keys=count)
+    for _ in range(count):
+        await queue.put("a mail")
+    async with shop.session(ttl_s=TTL_S) as session:
+        for _ in range(count):
+            await (await queue.claim(session, SETTLE_S)).done()
+    day.judge.require(not await queue.size(), "a queue at its quota was not worked off")
+    checks = {"db": aio.TtlCheck(ttl_s=TTL_S)}
+    async with shop.register("shop", HOST, 1, id="worker", ttl_s=TTL_S, checks=checks) as worker:
+        await worker.report("db")
+        await root.set_quota(prefix=results, size_bytes=1)
+        await worker.report("db", "critical", "the database is away")
+        found = await shop.get(f"{results}db")
+        day.judge.require(b"critical" in found.value, "a broken instance stayed in service")
+    for prefix in queue.prefix, results:
+        await root.delete_quota(prefix=prefix)
