@@ -1,5 +1,6 @@
 """The client treats a refusal at a limit by its kind: it waits, tries another node, or tells the program."""
 
+import ast
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -12,7 +13,6 @@ from coordinator.settings.core import Limits
 from coordinator.shares.fairness import Shares
 from coordinator.shares.quotas import exceeded
 from coordinator_client import LimitExceeded, aio, connect
-from coordinator_common import refusals
 from coordinator_common.refusals import Kind, kind_of
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Cable
@@ -83,12 +83,31 @@ def test_only_the_shares_of_one_node_lead_to_another(anonymous):
         assert kind_of(refused.value.message) is (Kind.NODE if resource in local else Kind.FINAL)
 
 
+def texts_in(node):
+    """Yields the whole strings in a syntax tree, with 1 for each formatted value."""
+    if isinstance(node, ast.JoinedStr):
+        yield "".join(each.value if isinstance(each, ast.Constant) else "1" for each in node.values)
+    elif isinstance(node, ast.Constant):
+        yield str(node.value)
+    else:
+        for child in ast.iter_child_nodes(node):
+            yield from texts_in(child)
+
+
 def test_nodes_still_use_the_messages_that_clients_know():
-    source = "".join(each.read_text() for each in Path(coordinator.__file__).parent.rglob("*.py"))
-    for patterns in refusals._MESSAGES.values():
-        # The other tests of this file cover the messages that are put together from parts.
-        for pattern in (each for each in patterns if ".*" not in each):
-            assert pattern.removeprefix(r"\d+").rpartition(")")[2].removesuffix("member") in source
+    # The other tests of this file cover the messages of quotas, shares and subscriptions, which have variable words.
+    for file, kind, count in (
+        ("access/login_queue.py", Kind.BUSY, 1),
+        ("node/writes/proposals.py", Kind.BUSY, 4),
+        ("api/watch.py", Kind.NODE, 1),
+        ("catalog/reading/endpoints.py", Kind.NODE, 1),
+        ("net/grpc/front/connection.py", Kind.NODE, 1),
+        ("node/reads/snapshot_downloads.py", Kind.NODE, 2),
+        ("node/serving/feed.py", Kind.NODE, 1),
+        ("server/sites.py", Kind.NODE, 1),
+    ):
+        tree = ast.parse((Path(coordinator.__file__).parent / file).read_text())
+        assert sum(kind_of(text) is kind for text in texts_in(tree)) == count, file
 
 
 @pytest.mark.parametrize("name", VIEWS | STREAMS)
