@@ -3,10 +3,14 @@
 A put is blind unless its write compares the key's revision, version or value, as `flag on` does. A user who may read
 the flag has commands that keep the switch, so its blind put is refused. A user who may not read the flag can only write
 blindly, so the switch is added to its definition. No error quotes the stored definition.
+
+Tools that mirror keys through the API of etcd or Consul pass on `flag on` as a put without a condition. So in these
+APIs, no put of a user who may read the flag counts as blind.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
 from typing import TypeVar
@@ -17,7 +21,6 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.interface import Node, UncheckedNode
 from coordinator.state.accounts import Rights
 from coordinator.state.commands import (
-    EntryPut,
     Op,
     Operator,
     Put,
@@ -25,7 +28,6 @@ from coordinator.state.commands import (
     Selector,
     Target,
     Txn,
-    Verb,
     Write,
     puts_in,
     unchanged,
@@ -49,22 +51,22 @@ _OPERATORS = (Operator.EQUAL, Operator.LESS, Operator.LESS_OR_EQUAL)
 """The compares that fail if a key has changed since it was read. A test for existence, `version > 0`, is not one."""
 
 
-def blind_puts(op: Op, rights: Rights) -> set[Put]:
-    """Returns the blind puts of flags in all branches of an operation."""
+def blind_puts(op: Op, rights: Rights, *, mirrors: bool) -> set[Put]:
+    """Returns the blind puts of flags in all branches of an operation. See `UserNode.for_mirrors`."""
     puts = [put for put in puts_in(op) if put.key.startswith(PREFIX)]
-    compared = set(_compared(op, rights)) if puts else ()
+    if mirrors:
+        puts = [put for put in puts if not _readable(rights, put.key)]
+    compared = set(_compared(op)) if puts else ()
     return {put for put in puts if not (put.sequence or put.keep_value or put.key in compared)}
 
 
-def _compared(op: Op, rights: Rights) -> Iterator[bytes]:
+def _compared(op: Op) -> Iterator[bytes]:
     if isinstance(op, Txn):
         for compare in op.compares:
             if compare.target in _TARGETS and compare.operator in _OPERATORS:
                 yield compare.selector.key
         for inner in (*op.success, *op.failure):
-            yield from _compared(inner, rights)
-    elif isinstance(op, EntryPut) and op.verb is Verb.CAS and _readable(rights, op.key):
-        yield op.key
+            yield from _compared(inner)
 
 
 async def write_blindly(
@@ -88,12 +90,32 @@ async def write_blindly(
         if _readable(rights, put.key):
             raise _refusal(put.key, "write it with `coordctl flag put`")
         values[put] = _behind_switch(put.key, before, put.value)
-    outcome = await offer(replace(write, op=_with_values(write.op, values)))
+    proposal = offer(replace(write, op=_with_values(write.op, values)))
+    # Only now does the write outlive its caller, because the limits on proposals count it from here on.
+    return await asyncio.shield(
+        _keep_newer_switches(
+            node, write.op, proposal, puts - values.keys(), checked_revision, slicer
+        )
+    )
+
+
+async def _keep_newer_switches(
+    node: UncheckedNode,
+    op: Op,
+    proposal: Awaitable[Outcome],
+    puts: set[Put],
+    checked_revision: int,
+    slicer: TimeSlicer,
+) -> Outcome:
+    """Awaits a write, and puts back the switches that were set after `checked_revision`, and that `puts` have removed.
+
+    A condition in the write could prevent that, but would need the user's right to read.
+    """
+    outcome = await proposal
     if outcome.revision <= checked_revision + 1:
         return outcome
-    # A condition would need the user's right to read. So a switch that was set since the check is put back afterwards.
     undone = None
-    for put in _made(write.op, outcome.result, puts - values.keys()):
+    for put in _made(op, outcome.result, puts):
         before = await value_if_off(node, put.key, slicer, outcome.revision)
         if before is None or _is_off(put.key, put.value):
             continue

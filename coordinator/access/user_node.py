@@ -12,6 +12,7 @@ import asyncio
 import hmac
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
+from copy import copy
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
@@ -215,6 +216,7 @@ class UserNode:
         self._node = node
         self._user = user
         self._record = record
+        self._mirrors = False
 
     @property
     def user(self) -> str:
@@ -283,6 +285,15 @@ class UserNode:
             self._record(msgspec.structs.replace(event, user=self._user))
 
         return UserNode(self._node, SYSTEM, record, login_required=self._login_required)
+
+    def for_mirrors(self) -> UserNode:
+        """Returns the node for the key-value API of another product, whose tools copy values between clusters.
+
+        Its puts may remove the switch of a feature flag that the user may read; see `flag_switches.py`.
+        """
+        node = copy(self)
+        node._mirrors = True
+        return node
 
     def writing_for(self, owner: str, keys: Sequence[bytes]) -> _Recorded:
         """Returns a context manager that audits a write on behalf of `owner`. Needs the role root.
@@ -383,12 +394,11 @@ class UserNode:
         if (
             type(command) is Write
             and (type(op := command.op) is not Put or op.key.startswith(FLAGS))
-            and (puts := flag_switches.blind_puts(op, self.rights))
+            and (puts := flag_switches.blind_puts(op, self.rights, mirrors=self._mirrors))
         ):
             self._authorise(command)
             offer = partial(self._offer, deadline=deadline)
-            # The write goes on if its caller leaves, because it may have to put a switch back.
-            return asyncio.shield(
+            return asyncio.create_task(
                 flag_switches.write_blindly(self._node, self._user, command, puts, offer, deadline)
             )
         return self._offer(command, deadline)

@@ -404,8 +404,9 @@ class Plan:
         conflict = self._conflict(change, now)
         if conflict is not None and not same:
             return conflict
-        # `coordctl undo` makes exact changes, and may undo a `flag off`.
-        if now and not change.exact and removes_switch(now, wanted.value) and self._may_read(key):
+        # `coordctl undo` and a return to an earlier version name the revision that they replace, so they may end `off`.
+        undoes = change.exact or (self._mode.blind and change.origin == key)
+        if now and not undoes and removes_switch(now, wanted.value) and self._may_read(key):
             raise Refused(_SWITCHED_OFF)
         put = self._checked_put(change, now, wanted)
         author, put = guards.authored(self._store, self._user, put, owner)

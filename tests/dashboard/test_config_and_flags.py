@@ -120,6 +120,22 @@ def test_flag_is_rolled_out_and_switched_off(page, client):
     assert definition()["targeting"] == {"if": [{"var": "qa"}, "on"]}
 
 
+def test_history_and_key_editor_can_end_off(page, client):
+    on = FLAG | {"defaultVariant": "on"}
+    revision = client.put_flag("back", on).revision
+    client.switch_flag("back", on=False)
+    page.goto("/#/keys?key=/flags/back&show=history")
+    with notice(page, "is restored"):
+        page.get_by_role("button", name=f"Restore revision {revision}").click()
+    assert given(client, "back", False) == {True}
+    client.put_flag("edited", on)
+    client.switch_flag("edited", on=False)
+    review(page, "/flags/edited", json.dumps(on))
+    with notice(page, "Saved as revision"):
+        page.get_by_role("button", name="Save", exact=True).click()
+    assert given(client, "edited", False) == {True}
+
+
 def press(page, action):
     page.get_by_role("button", name=action).click()
     confirm(page, action)

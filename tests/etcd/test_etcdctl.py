@@ -13,8 +13,10 @@ from typing import Any
 
 import pytest
 
+from coordinator_client import connect
 from coordinator_client.testing.nodes import Nodes
 from tests.etcd.peers import snapshot_status
+from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.full,
@@ -190,3 +192,26 @@ def wait_for_keys(nodes: Nodes, prefix: str, count: int) -> None:
     while len([k for k in lines(nodes, "get", prefix, "--prefix", "--keys-only") if k]) < count:
         assert time.monotonic() < deadline, "it did not enter the queue"
         time.sleep(0.1)
+
+
+def test_a_mirror_carries_a_flags_switch_both_ways(tmp_path: Path) -> None:
+    with (
+        Nodes(tmp_path / "from", 1) as source,
+        Nodes(tmp_path / "to", 1) as target,
+        connect(source[0].endpoint) as here,
+        connect(target[0].endpoint) as there,
+    ):
+
+        def mirrored() -> bool:
+            assert mirror.runs, mirror.line()
+            copy = there.get("/flags/a")
+            return copy is not None and copy.value == here.get("/flags/a").value
+
+        here.put_flag("a", {"variants": {"on": True, "off": False}})
+        mirror = Running(source, "make-mirror", "--prefix", "/flags/", target[0].endpoint)
+        try:
+            for on in (True, False, True, False):
+                here.switch_flag("a", on=on)
+                wait_until(mirrored)
+        finally:
+            mirror.end()

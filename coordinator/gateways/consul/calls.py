@@ -173,7 +173,7 @@ class Call:
 
     async def propose(self, command: ClientCommand) -> Outcome:
         """Proposes a command as the caller's user, and raises RequestError if the command fails."""
-        outcome = await self.node.offer(command, self.deadline)
+        outcome = await self.node.for_mirrors().offer(command, self.deadline)
         if isinstance(outcome.result, Failure):
             raise error_of(outcome.result)
         return outcome

@@ -214,7 +214,7 @@ async def _restore_page(call: Call, encoded: bytes, slicer: TimeSlicer) -> None:
         for key, (value, flags) in page.entries.items()
         if (kv := call.node.state.get(key)) is None or (kv.value, kv.flags) != (value, flags)
     ]
-    await _write(call.node, puts)
+    await _write(call.node.for_mirrors(), puts)
 
 
 def _unless_held(key: bytes, change: Put | DeleteRange) -> Txn:

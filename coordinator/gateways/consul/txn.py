@@ -170,7 +170,7 @@ async def _run(call: Call, whole: EntryTxn) -> EntriesResult:
     else:
         try:
             outcome, _ = await whole_replies.propose(
-                call.node, Write(whole), call.deadline, LIST_SIZE_BYTES_MAX
+                call.node.for_mirrors(), Write(whole), call.deadline, LIST_SIZE_BYTES_MAX
             )
         except RequestError as error:
             if error.reason != whole_replies.REPLY_TOO_LARGE:

@@ -60,7 +60,7 @@ class EtcdGateway:
         return tuple(
             self._interceptor.wrap(service.service())
             for service in (
-                KVService(node, self.whole_ranges),
+                KVService(node.for_mirrors(), self.whole_ranges),
                 WatchService(node),
                 LeaseService(node),
                 ClusterService(node, encrypted=self._encrypted),

@@ -57,6 +57,7 @@ async def propose(
     op, limits = write.op, (size_bytes_max, cut_size_bytes_max)
     if _always_fits(node, op, size_bytes_max):
         return await node.propose(write, deadline), {}
+    await TimeSlicer(node.user).step()
     # An outdated state must neither refuse a write nor overlook many values. Other writes skip this round trip.
     if any(map(_has_many_values, _reads(op))) or _excess(node, write, *limits):
         await node.read(local=False, min_revision=0, deadline=deadline)
@@ -67,6 +68,7 @@ async def propose(
     whole: WholeReads | None = {}
     size_left = int(size_bytes_max * GROWTH_MAX) - reply_size(outcome.result)
     if any(cut_reads.find(list(cut_reads.steps_of(op, outcome.result)))):
+        await TimeSlicer(node.user).step()
         whole = node.state.whole_reads(op, outcome, size_left + cut_size_bytes_max)
     if whole is None or size_left < 0:
         raise RequestError(

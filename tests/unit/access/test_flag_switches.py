@@ -1,4 +1,4 @@
-"""No API lets a put switch a flag on. The user ann may read and write flags, and bob may only write them."""
+"""Which puts may switch a flag on. The user ann may read and write flags, and bob may only write them."""
 
 import json
 
@@ -70,10 +70,13 @@ def stored(gated):
 
 
 @pytest.mark.parametrize("user", ["root", "ann", "bob"])
-async def test_no_way_of_writing_ends_off(gated, write, user):
+async def test_only_a_mirrors_put_ends_off(gated, write, user):
     for way in KEY_WAYS + FLAG_WAYS:
         await gated.put(KEY, OFF)
         accepted, _ = await write(user, way, NEW)
+        if way == "etcd" and user != "bob":  # This is how a mirror passes on `flag on`.
+            assert accepted and stored(gated) == ("on", True)
+            continue
         assert accepted == (user == "bob" or way in FLAG_WAYS), way
         assert stored(gated) == ("secret", accepted), way
         for change, named in (

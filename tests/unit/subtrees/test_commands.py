@@ -55,6 +55,11 @@ async def test_commands_on_keys_keep_a_flag_off_but_can_undo_that(here, tmp_path
     assert here.state.revision == revision
     await here.ctl("undo", revision)
     assert here.keys("/flags/")["a"] == on.encode()
+    # The dashboard goes back in a key's history with this request.
+    await here.ctl("flag", "off", "a")
+    back = {"key": "/flags/a", "revision": revision - 1, "replaces": here.state.revision}
+    await here.http("/restore", back)
+    assert here.keys("/flags/")["a"] == on.encode()
 
 
 async def test_import_under_another_prefix(here, tmp_path):

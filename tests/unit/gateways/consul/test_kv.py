@@ -93,16 +93,20 @@ async def test_a_transaction_with_a_too_large_reply_changes_nothing(consul, monk
     assert len((await consul.put("txn", take)).json["Results"]) == 1
 
 
-async def test_a_put_keeps_a_flag_switched_off():
+async def test_a_put_keeps_a_flag_off_unless_its_user_may_read_it():
     flag = {"variants": {"on": True, "off": False}}
     async with serving(consul_prefix="/flags/") as consul:
         await consul.put("kv/a", flag | {"targeting": {"if": ["switched off", "off"]}})
-        assert (await consul.put("kv/a", flag)).status == 400
         writer = await consul.user("ci", b"/flags/", access=Access.WRITE)
         index = consul.node.state.get(b"/flags/a").mod_revision
         for path in (f"kv/a?cas={index}", "kv/a"):
             assert (await consul.put(path, flag, **writer)).json is True
             assert b"switched off" in consul.node.state.get(b"/flags/a").value
+        mirror, off = await consul.user("mirror", b"/flags/"), consul.node.state.get(b"/flags/a")
+        for request in ("kv/a", flag), ("txn", steps(("set", "a"))):
+            await consul.put("kv/a", off.value, **mirror)
+            assert (await consul.put(*request, **mirror)).status == 200
+            assert b"switched off" not in consul.node.state.get(b"/flags/a").value
 
 
 async def test_a_delete_with_an_old_index_changes_nothing(consul):
