@@ -57,6 +57,11 @@ PROMPT_S = PROBE_S + 0.25
 PAUSE_S = 0.25
 """The pause before retrying after all nodes have failed. The pause grows with each round, up to PAUSE_S_MAX."""
 PAUSE_S_MAX = 2.0
+RATE_PAUSE_S = 1.0
+"""The shortest pause at a quota of writes per second, in which the node's token bucket fills completely.
+
+A request may need several writes. With quicker retries, its first write would take each new token, and the next fail.
+"""
 IDLE_S = 5.0
 """How long an idle connection stays open.
 
@@ -196,7 +201,7 @@ class _Attempts:
         """Counts a refusal at a limit, and pauses if that helps. Returns whether to make another attempt."""
         if refusal.limit is Kind.RATE:
             if (left_s := self._rate_until - self._clock()) > 0:
-                await asyncio.sleep(min(left_s, PAUSE_S * random.uniform(0.5, 2)))
+                await asyncio.sleep(min(left_s, RATE_PAUSE_S * random.uniform(1, 1.5)))
             return left_s > 0
         self.count_failure(node, answered=True)
         self.limited = refusal

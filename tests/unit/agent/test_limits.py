@@ -38,18 +38,30 @@ async def test_heartbeats_move_the_agent_away_from_a_full_node(consul, tmp_path)
         assert len(refused) == 1 and await statuses(consul) == {"serfHealth": "passing"}
 
 
-async def test_services_beyond_the_write_rate_are_registered_soon(consul, agent):
+@pytest.mark.parametrize(
+    ("per_s", "count", "status", "ttl_s"),
+    [
+        pytest.param(4, 8, "critical", 1, id="after a heartbeat"),
+        pytest.param(2, 1, "passing", 60, id="with two writes in one request"),
+    ],
+)
+async def test_services_beyond_the_write_rate_are_registered_soon(
+    consul, tmp_path, per_s, count, status, ttl_s
+):
+    agent = Agent(tmp_path, consul.port, ttl_s=ttl_s)
     root, own = await consul.user("root"), await consul.user("db1", b"/services/")
     for key in b"/system/machines/db1", b"/services/consul-nodes/instances/db1":
         await consul.change(GrantPermission("db1", Permission(key, key + b"\0", Access.READ_WRITE)))
     await consul.hosted.host.acting_as("root").node.quotas.put(
-        b"", "db1", {"writes_per_s": 4}, soon()
+        b"", "db1", {"writes_per_s": per_s}, soon()
     )
-    names = [f"web{number}" for number in range(8)]
+    names = [f"web{number}" for number in range(count)]
     agent.write("acl", acl={"tokens": dict.fromkeys(("agent", "default"), own["X_Consul_Token"])})
-    agent.write("web", services=[{"name": name, "check": {"ttl": "1h"}} for name in names])
+    agent.write(
+        "web", services=[{"name": name, "check": {"ttl": "1h", "status": status}} for name in names]
+    )
     async with agent.running():
-        await until(shows(consul, {f"service:{name}": "critical" for name in names}, **root))
+        await until(shows(consul, {f"service:{name}": status for name in names}, **root))
     assert consul.node.measures.proposals_failed["QUOTA_EXCEEDED"]
 
 
