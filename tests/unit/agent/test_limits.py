@@ -8,7 +8,7 @@ from coordinator.gateways.consul.errors import failure
 from coordinator.gateways.consul.services.host_protocol import HEARTBEAT
 from coordinator.plugins.interface import STALE
 from coordinator.shares.quotas import exceeded
-from coordinator.state.commands import GrantPermission
+from coordinator.state.commands import GrantPermission, Put, Write
 from coordinator.state.model import Access, Permission
 from tests.support.waiting import soon, until
 from tests.unit.agent.conftest import Agent, shows, statuses
@@ -39,14 +39,14 @@ async def test_heartbeats_move_the_agent_away_from_a_full_node(consul, tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("per_s", "count", "status", "ttl_s"),
+    ("per_s", "count", "used", "ttl_s"),
     [
-        pytest.param(4, 8, "critical", 1, id="after a heartbeat"),
-        pytest.param(2, 1, "passing", 60, id="with two writes in one request"),
+        pytest.param(4, 8, 0, 1, id="after a heartbeat"),
+        pytest.param(2, 1, 2, 60, id="although joining takes two writes"),
     ],
 )
 async def test_services_beyond_the_write_rate_are_registered_soon(
-    consul, tmp_path, per_s, count, status, ttl_s
+    consul, tmp_path, per_s, count, used, ttl_s
 ):
     agent = Agent(tmp_path, consul.port, ttl_s=ttl_s)
     root, own = await consul.user("root"), await consul.user("db1", b"/services/")
@@ -57,12 +57,13 @@ async def test_services_beyond_the_write_rate_are_registered_soon(
     )
     names = [f"web{number}" for number in range(count)]
     agent.write("acl", acl={"tokens": dict.fromkeys(("agent", "default"), own["X_Consul_Token"])})
-    agent.write(
-        "web", services=[{"name": name, "check": {"ttl": "1h", "status": status}} for name in names]
-    )
+    agent.write("web", services=[{"name": name, "check": {"ttl": "1h"}} for name in names])
+    for _ in range(used):
+        await consul.propose(Write(Put(b"/services/x", b""), author="db1"))
     async with agent.running():
-        await until(shows(consul, {f"service:{name}": status for name in names}, **root))
-    assert consul.node.measures.proposals_failed["QUOTA_EXCEEDED"]
+        await until(shows(consul, {f"service:{name}": "critical" for name in names}, **root))
+    refusals = consul.node.measures.proposals_failed["QUOTA_EXCEEDED"]
+    assert 0 < refusals <= (3 if used else 100)
 
 
 async def test_a_refused_query_keeps_the_answer_for_an_outage(consul, cable, tmp_path):
