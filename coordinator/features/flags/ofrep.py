@@ -336,8 +336,10 @@ class OfrepGateway:
 
     def _holder(self, ticket: str) -> tuple[str, int]:
         """Returns the user of a ticket, and when it expires. Raises RequestError."""
-        found = tokens.check_ticket(self._node.state.accounts, ticket, self._node.clock.now_ms())
-        if found is None:
+        accounts = self._node.state.accounts
+        found = tokens.check_ticket(accounts, ticket, self._node.clock.now_ms())
+        # While authentication is off, the signing key is empty, so anybody could have made the ticket.
+        if found is None or not accounts.enabled:
             raise RequestError(
                 Status.UNAUTHENTICATED,
                 "INVALID_TICKET",
