@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from coordinator.errors import RequestError
+from coordinator.errors import RequestError, Status
 from coordinator.node.health.freshness import Freshness, NotCurrent
 
 _REFUSALS = ("INVALID_TOKEN", "LOGIN_FAILED", "PERMISSION_DENIED")
@@ -29,7 +29,9 @@ class StaleRefusal(NotCurrent):
 
 def retryable_if_stale(error: RequestError, freshness: Freshness) -> RequestError:
     """Returns a `StaleRefusal` if `error` is a refusal that may be due to stale state, or else `error` itself."""
-    if error.reason in _REFUSALS and freshness.may_have_missed_changes():
+    # A member that is catching up may not know yet that authentication is on.
+    not_set_up = error.reason == "NOT_SET_UP" and error.status is not Status.UNAVAILABLE
+    if (error.reason in _REFUSALS or not_set_up) and freshness.may_have_missed_changes():
         return StaleRefusal(error, behind=freshness.behind)
     return error
 
