@@ -32,16 +32,21 @@ class AccessControl:
         *,
         login_required: bool = False,
         auth_from_start: bool = False,
+        certificate_or_login: bool = False,
     ) -> None:
-        """`login_required` and `auth_from_start` are the values of the node's settings with these names."""
+        """See `Identifier` for the keyword arguments. With any of them, authentication can't be turned off."""
         self._node = node
-        self._login_required = login_required or auth_from_start
+        self._login_required = login_required or auth_from_start or certificate_or_login
         self.audit = audit
         self.shares = node.shares
         self.subscribers = Subscribers(node, catalog)
         self._catalogs = UserCatalogs(node, catalog, self.subscribers)
         self.identify = Identifier(
-            node, audit.record, login_required=login_required, auth_from_start=auth_from_start
+            node,
+            audit.record,
+            login_required=login_required,
+            auth_from_start=auth_from_start,
+            certificate_or_login=certificate_or_login,
         )
         self.streams = UserStreams(node, self.identify.seconds_left)
         self.logins = Logins(node, node.limits, node.timing, audit.record)

@@ -73,8 +73,14 @@ class Identifier:
         *,
         login_required: bool = False,
         auth_from_start: bool = False,
+        certificate_or_login: bool = False,
     ) -> None:
-        """`record` writes to the audit log. The keyword arguments are the node's settings with these names."""
+        """`record` writes to the audit log. `login_required` and `auth_from_start` are the node's settings.
+
+        With `certificate_or_login`, a caller without a certificate is refused while authentication is off, because its
+        password or token would not be checked.
+        """
+        self._certificate_or_login = certificate_or_login
         self._auth_from_start = auth_from_start
         self._node = node
         self._login_required = login_required
@@ -102,6 +108,14 @@ class Identifier:
             )
         elif self._login_required and not is_local(host_of(call.peer)):
             raise not_set_up()
+        elif self._certificate_or_login and call.peer_certificate is None:
+            raise RequestError(
+                Status.FAILED_PRECONDITION,
+                "NOT_SET_UP",
+                "this node only serves clients with a certificate until authentication is on: use one to add a user "
+                "root, and to run `coordctl auth enable`",
+                {"applied": "no"},
+            )
         certificate = call.peer_certificate
         if certificate is None:
             return ""

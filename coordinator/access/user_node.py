@@ -147,7 +147,8 @@ def _always_on() -> RequestError:
     return RequestError(
         Status.FAILED_PRECONDITION,
         "AUTHENTICATION_REQUIRED",
-        "authentication can't be turned off on a node with the setting login_required or auth_from_start",
+        "authentication can't be turned off on a node with the setting login_required, auth_from_start or "
+        "tls_client_cert_optional",
         {"applied": "no"},
     )
 

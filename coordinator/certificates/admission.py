@@ -7,6 +7,7 @@ checks no certificates at all when a TLS session is resumed.
 from __future__ import annotations
 
 import _ssl
+import contextlib
 import copy
 import ssl
 import time
@@ -26,6 +27,8 @@ from coordinator_common.x509 import Certificate, parse
 UNKNOWN = "the authority of its resumed session is not known"
 CACHED_BYTES_MAX = 4_096
 """Larger certificates are parsed anew each time, so that clients can't make the cache large."""
+_DATE_ERRORS = (9, 10)
+"""OpenSSL's codes for a certificate that is not valid yet, and for one that has expired."""
 
 Connection = ssl.SSLObject | ssl.SSLSocket
 
@@ -220,6 +223,19 @@ class Admission:
                 use.connections.add(connection)
         while len(uses) > AUTHORITIES_MAX:
             del uses[max(uses, key=lambda each: (not uses[each].goes_on, each.expires_s))]
+
+
+def continue_handshake(connection: ssl.SSLObject) -> None:
+    """Calls `do_handshake`. If a certificate's dates make it fail, the error also names that certificate."""
+    try:
+        connection.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        # OpenSSL keeps the chain that it has tried to verify, although it discards the peer's certificate.
+        chain = connection._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # public only since 3.13
+        with contextlib.suppress(ValueError):
+            if error.verify_code in _DATE_ERRORS and (fault := fault_of(_parsed(chain or ()))):
+                error.verify_message += f" ({fault})"
+        raise
 
 
 def _parse(der: bytes) -> Certificate:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from coordinator.certificates.admission import Admission
+from coordinator.certificates.admission import Admission, continue_handshake
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
@@ -132,7 +132,7 @@ class TlsStream:
         self._incoming.write(data)
         try:
             if not self.established:
-                self._tls.do_handshake()
+                continue_handshake(self._tls)
                 self.established = True
             while piece := self._tls.read(RECORD_SIZE_BYTES_MAX):
                 into += piece

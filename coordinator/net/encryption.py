@@ -8,6 +8,7 @@ import ssl
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -49,16 +50,19 @@ class Encryption:
         client_authorities: Path | None = None,
         *,
         required: bool = True,
+        certificate_optional: bool = False,
         host: str = "",
         revoked: RevokedByCluster | None = None,
     ) -> None:
         """Raises ConfigError if a file can't be used.
 
         `certificate` may be a chain. With `client_authorities`, every client must present a certificate signed by a CA
-        in that file. Unless `required`, clients may also connect without TLS; grpcio's server does not support that. A
-        warning is logged if the certificate is not valid for `host`.
+        in that file; with `certificate_optional`, it may also present none. Unless `required`, clients may also connect
+        without TLS. grpcio's server supports neither exception. A warning is logged if the certificate is not valid for
+        `host`.
         """
         self.required = required
+        self._certificate_optional = certificate_optional
         self.revoked = revoked or RevokedByCluster()
         """The certificates that the cluster has revoked. The CRLs in the CA file apply as well."""
         self._refusals: dict[tuple[bytes, int | None, int], str] = {}
@@ -67,7 +71,8 @@ class Encryption:
         self._admitted: OrderedDict[int, None] = OrderedDict()
         """Hashes of the connections of grpcio's server that have made a call, least recently used first."""
         files = certificate, key, client_authorities
-        self._current = Renewable(files, _make_contexts, ("server",), self.revoked, host)
+        make = partial(_make_contexts, certificate_optional=certificate_optional)
+        self._current = Renewable(files, make, ("server",), self.revoked, host)
         self.renewals = 0
         """How often changed certificates or CRLs were loaded. Servers compare this number to detect a reload."""
 
@@ -102,6 +107,9 @@ class Encryption:
 
         `host` is the client's address for the log, if the transport does not know it yet.
         """
+        # A resumed session keeps the certificate of its first handshake, so a client can't hide one by resuming.
+        if self._certificate_optional and transport.get_extra_info("peercert") is None:
+            return False
         encrypted = transport.get_extra_info("ssl_object")
         reason = "" if encrypted is None else self._current.admission.refusal(encrypted, new=new)
         if reason:
@@ -150,7 +158,7 @@ class Encryption:
 
     @property
     def asks_for_certificates(self) -> bool:
-        """Whether clients must present a certificate."""
+        """Whether clients are asked for a certificate."""
         return self._current.contents.authorities_file is not None
 
     @property
@@ -219,8 +227,10 @@ def is_revocation(refusal: str) -> bool:
     return isinstance(refusal, Revoked)
 
 
-def _make_contexts(contents: Contents) -> _Contexts:
+def _make_contexts(contents: Contents, *, certificate_optional: bool) -> _Contexts:
     made = _Contexts(make_context(contents), make_context(contents))
+    if certificate_optional:
+        made.http2.verify_mode = made.other.verify_mode = ssl.CERT_OPTIONAL
     made.http2.set_alpn_protocols(ALPN)
     made.other.set_alpn_protocols([ALPN_HTTP1])
     return made

@@ -15,6 +15,8 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
+from coordinator.certificates.admission import continue_handshake
+
 PIECE_BYTES = 4096
 HANDSHAKE_PIECE_BYTES = 512
 """The sizes of the pieces in which data is passed to OpenSSL. They are small, because its buffers never shrink."""
@@ -108,7 +110,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             piece, data = data[:HANDSHAKE_PIECE_BYTES], data[HANDSHAKE_PIECE_BYTES:]
             self._incoming.write(piece)
             with contextlib.suppress(ssl.SSLWantReadError):
-                self._tls.do_handshake()
+                continue_handshake(self._tls)
                 self._incoming.write(data)
                 return True
         return False

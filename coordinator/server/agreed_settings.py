@@ -8,6 +8,7 @@ from coordinator.settings.fields import declared, is_served
 AGREED = frozenset(
     (
         *("login_required", "auth_from_start", "tls_optional", "peer_tls_optional"),
+        "tls_client_cert_optional",
         *("consul_prefix", "zookeeper_prefix", "zookeeper_services_path", "eureka_probes"),
         *("state_size_bytes_max", "disk_free_bytes_min", "peer_frame_size_bytes_max"),
         *("request_size_bytes_max", "key_size_bytes_max"),

@@ -138,6 +138,7 @@ def encryption_of(
         Path(settings.tls_key_file),
         authorities,
         required=not settings.tls_optional,
+        certificate_optional=settings.tls_client_cert_optional,
         host=host,
         revoked=revoked,
     )
@@ -252,6 +253,8 @@ class Server:
             self._audit,
             login_required=settings.login_required,
             auth_from_start=settings.auth_from_start,
+            # While a cluster changes to TLS, `tls_optional` must keep serving the clients that have no certificate yet.
+            certificate_or_login=settings.tls_client_cert_optional and not settings.tls_optional,
         )
         self._host = NodeHost(
             self._access, settings, gateways, self._measures, self._workers, self._encryption
@@ -539,6 +542,8 @@ def _tls_mode(settings: Settings) -> str:
         return "off"
     if settings.tls_optional:
         return "optional"
+    if settings.tls_client_cert_optional:
+        return "certificate or login"
     return "mutual" if settings.tls_client_ca_file else "on"
 
 

@@ -555,7 +555,12 @@ class Settings(Section):
     tls_key_file: str = file("Private key for `tls_cert_file`, in PEM, without a password.")
     tls_client_ca_file: str = file(
         "CA certificates for verifying clients, in PEM. If set, clients need a certificate signed by one of these "
-        "CAs."
+        "CAs, unless `tls_client_cert_optional` is set."
+    )
+    tls_client_cert_optional: bool = switch(
+        "Also accept clients without a certificate, which must log in with a password or a token. They are refused "
+        "while authentication is off, and so are requests to turn it off. A certificate that a client presents must "
+        "still be valid. Requires `tls_client_ca_file`, and `grpc_host` to be `front`."
     )
     tls_join_ca_file: str = file(
         "CA certificates for verifying the nodes listed in `join`. Defaults to `tls_client_ca_file`, then to "
@@ -684,6 +689,16 @@ class Settings(Section):
                 raise ConfigError(
                     f"{name} is of no use without tls_cert_file and tls_key_file, which turn encryption on"
                 )
+        if self.tls_client_cert_optional and not self.tls_client_ca_file:
+            raise ConfigError(
+                "tls_client_cert_optional is of no use without tls_client_ca_file; if no client has a certificate, "
+                "set login_required instead"
+            )
+        if self.tls_client_cert_optional and self.grpc_host != "front":
+            raise ConfigError(
+                "tls_client_cert_optional is only possible with grpc_host front, as grpcio's server either requires "
+                "a certificate or asks for none"
+            )
         if self.auth_from_start and (not self.tls_client_ca_file or self.grpc_host != "front"):
             raise ConfigError(
                 "auth_from_start needs tls_client_ca_file and grpc_host front, as root has only a certificate"

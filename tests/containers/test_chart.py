@@ -120,6 +120,7 @@ def test_settings_arrive_as_given_and_restart_the_pods():
             "consul_prefix": text,
             "hold_format": False,
             "http_names": ["a", "b"],
+            "tls_client_cert_optional": True,
             "limits": {"state_size_bytes_max": 432 * MIB},
             "timing": {"token_ttl_ms": 2_592_000_001, "guard_window_ms": 0},
         }
@@ -128,6 +129,7 @@ def test_settings_arrive_as_given_and_restart_the_pods():
         "CONSUL_PREFIX": text,
         "HOLD_FORMAT": "false",
         "HTTP_NAMES": "a,b",
+        "TLS_CLIENT_CERT_OPTIONAL": "true",
         "LIMITS_STATE_SIZE_BYTES_MAX": "452984832",
         "TIMING_TOKEN_TTL_MS": "2592000001",
         "TIMING_GUARD_WINDOW_MS": "0",

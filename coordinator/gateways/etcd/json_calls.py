@@ -112,8 +112,8 @@ class JsonCall:
 
     @property
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """Always None, because client certificates are not supported here."""
-        return None
+        """None if the client has no certificate, and otherwise empty: as in etcd, a certificate names no user here."""
+        return {} if self._request.get_extra_info("peercert") else None
 
     @property
     def deadline(self) -> float | None:

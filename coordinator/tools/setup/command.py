@@ -54,7 +54,15 @@ SETUP_DIR = click.option(
     help="Another DNS name or IP address by which clients reach the nodes, such as that of a load balancer. It is "
     "added to every node's certificate. May be repeated.",
 )
-def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None:
+@click.option(
+    "--tls-client-cert-optional",
+    "certificate_optional",
+    is_flag=True,
+    help="Also let clients without a certificate log in, with a password or a token.",
+)
+def init(
+    hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...], certificate_optional: bool
+) -> None:
     """Prepares a cluster with mutual TLS and authentication, with a node on each HOST.
 
     Writes a folder for each machine, with that machine's certificate, settings and systemd unit. Another folder is
@@ -68,7 +76,7 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
     except ValueError as error:
         raise ConfigError(f"--alias: {error}") from None
     notes = look_up(machines)
-    write_folders(folder, machines, aliases)
+    write_folders(folder, machines, aliases, certificate_optional=certificate_optional)
     admin = shlex.quote(str(folder / ADMIN))
     lines = [f"Wrote {folder}. Keep it in a safe place: {admin}/ca.key can sign any certificate."]
     if len(machines) % 2 == 0:

@@ -120,8 +120,17 @@ def machines_of(arguments: Sequence[str]) -> list[Machine]:
     return machines
 
 
-def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> None:
-    """Creates `folder` atomically. `aliases` are extra hosts for every node's certificate. Raises ConfigError."""
+def write_folders(
+    folder: Path,
+    machines: Sequence[Machine],
+    aliases: Sequence[str],
+    *,
+    certificate_optional: bool = False,
+) -> None:
+    """Creates `folder` atomically. Raises ConfigError.
+
+    `aliases` are extra hosts for every node's certificate. `certificate_optional` sets `tls_client_cert_optional`.
+    """
     try:
         if os.path.lexists(folder) and (not folder.is_dir() or any(folder.iterdir())):
             raise ConfigError(
@@ -133,7 +142,7 @@ def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[s
         folder.parent.mkdir(parents=True, exist_ok=True)
         draft = Path(tempfile.mkdtemp(prefix=f".{folder.name}.", dir=folder.parent))
         try:
-            _fill(draft, machines, aliases)
+            _fill(draft, machines, aliases, certificate_optional)
             # The rename fails if files have been put into `folder` in the meantime.
             os.rename(draft, folder)
         finally:
@@ -142,7 +151,9 @@ def write_folders(folder: Path, machines: Sequence[Machine], aliases: Sequence[s
         raise ConfigError(f"can't create {folder}: {error.strerror}") from None
 
 
-def _fill(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> None:
+def _fill(
+    folder: Path, machines: Sequence[Machine], aliases: Sequence[str], certificate_optional: bool
+) -> None:
     admin = CertificateFolder(folder / ADMIN)
     created = create_authority(AUTHORITY_DAYS)
     trusted = admin.store(AUTHORITY, created).certificate
@@ -161,16 +172,17 @@ def _fill(folder: Path, machines: Sequence[Machine], aliases: Sequence[str]) -> 
         issued = authority.issue(Use.NODE, machine.name, hosts, CERTIFICATE_DAYS)
         own.store(f"node-{machine.name}", issued)
         shutil.copy(trusted, own.path)
-        (own.path / SETTINGS).write_text(_settings(machine, machines))
+        (own.path / SETTINGS).write_text(_settings(machine, machines, certificate_optional))
         (own.path / UNIT).write_text(resources.files(__package__).joinpath(UNIT).read_text())
 
 
-def _settings(machine: Machine, machines: Sequence[Machine]) -> str:
+def _settings(machine: Machine, machines: Sequence[Machine], certificate_optional: bool) -> str:
     everywhere, own = machine.everywhere, f"{SETTINGS_DIR}/node-{machine.name}"
     cluster = ",".join(f"{each.name}={each.address(PEER_PORT)}" for each in machines)
     # The peer port of 0.6.0 refuses IPv4 at [::], which could stop a cluster that goes back to that release.
     needs_ipv6 = any(each.families == {socket.AF_INET6} for each in machines)
     for_peers = everywhere if needs_ipv6 else "0.0.0.0"
+    optional = "tls_client_cert_optional = true\n" if certificate_optional else ""
     return f"""\
 name = "{machine.name}"
 cluster = "{cluster}"
@@ -189,7 +201,7 @@ peer_tls_cert_file = "{own}.pem"
 peer_tls_key_file = "{own}.key"
 peer_tls_ca_file = "{SETTINGS_DIR}/ca.pem"
 auth_from_start = true
-
+{optional}
 # An upgrade can be undone until `coordctl upgrade finalize`.
 hold_format = true
 """

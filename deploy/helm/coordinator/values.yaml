@@ -31,7 +31,8 @@ storage:
   backups: {size: 10Gi, storageClass: ""}
 
 # These are the settings of docs/reference/settings.md, nested as in a node's file, such as
-# {log_level: debug, limits: {watches_max: 500000}}. The chart itself sets names, addresses, folders and TLS.
+# {log_level: debug, limits: {watches_max: 500000}}. The chart itself sets names, addresses, folders and TLS files.
+# With tls_client_cert_optional: true, clients may log in with a password or a token instead of a certificate.
 settings:
   # Keep the old data format after an upgrade, so that you can roll back until you run `coordctl upgrade finalize`.
   hold_format: true
@@ -63,7 +64,7 @@ service:
   annotations: {}
   loadBalancerSourceRanges: []
 
-# The APIs of etcd and Eureka are always served on the client port. All gateways but DNS require a client certificate.
+# The APIs of etcd and Eureka are always served on the client port. All gateways but DNS use that port's TLS settings.
 gateways:
   consul: {enabled: false, port: 8500}
   zookeeper: {enabled: false, port: 2181}

@@ -75,6 +75,11 @@ def test_a_flag_wins_over_the_environment_over_the_file(tmp_path: Path) -> None:
         ({"dns_allow_remote": True, "http_address": "10.1.2.3:80"}, "--insecure"),
         ({"tls_cert_file": "c"}, "tls_cert_file is of no use without tls_key_file"),
         ({"tls_key_file": "k"}, "tls_key_file is of no use without tls_cert_file"),
+        ({**TLS, "tls_client_cert_optional": True}, "of no use without tls_client_ca_file"),
+        (
+            {**MUTUAL, "tls_client_cert_optional": True, "grpc_host": "grpcio"},
+            "tls_client_cert_optional is only possible with grpc_host front",
+        ),
         ({"tls_client_ca_file": "a"}, "tls_client_ca_file is of no use without tls_cert_file"),
         ({"tls_join_ca_file": "a"}, "tls_join_ca_file is of no use without tls_cert_file"),
         ({**TLS, "client_address": "10.1.2.3:80"}, "without tls_client_ca_file anybody may write"),

@@ -90,6 +90,14 @@ def test_a_machine_gets_secure_settings_and_only_its_own_key(setup, name, host, 
     assert len(rejoining.join_addresses) == 2 and address not in rejoining.join_addresses
 
 
+def test_client_certificates_are_optional_only_on_request(setup, tmp_path):
+    assert "optional" not in (setup / "n1/coordinator.toml").read_text()
+    init(tmp_path, "10.0.0.1", "10.0.0.2", "--tls-client-cert-optional")
+    for name in ("n1", "n2"):
+        settings = load({}, {}, str(tmp_path / name / "coordinator.toml"), sections=SECTIONS)
+        assert settings.tls_client_cert_optional and settings.auth_from_start
+
+
 @pytest.mark.parametrize(
     ("host", "at_init", "added_to_ipv4"),
     [
