@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.clients.packages import need
 from tests.cluster.harness import Cluster
+from tests.support.certificates import Authority
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
@@ -50,6 +51,24 @@ HTTP_FILES = {
     "haproxy-http1": HAPROXY_DEFAULTS.format(mode="http", protocol=""),
 }
 """The proxy configurations for the HTTP API."""
+
+
+def tls_edits(authority: Authority) -> dict[str, str]:
+    """Returns the edits that turn TLS on in the shipped nginx configuration, as its first comment describes."""
+    certificate, key = authority.issue("nginx", "127.0.0.1")
+    user, user_key = authority.certify("user", "nginx")
+    return {
+        "#tls ": "",
+        "grpc://": "grpcs://",
+        "http://": "https://",
+        " http2;": " ssl http2;",
+        ":8080;": ":8080 ssl;",
+        "/etc/nginx/coordinator/ca.pem": str(authority.file),
+        "/etc/nginx/coordinator/server.pem": str(certificate),
+        "/etc/nginx/coordinator/server.key": str(key),
+        "/etc/nginx/coordinator/user-nginx.pem": str(user),
+        "/etc/nginx/coordinator/user-nginx.key": str(user_key),
+    }
 
 
 @contextmanager

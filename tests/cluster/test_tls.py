@@ -25,7 +25,7 @@ from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Tls, Unavailable, aio, connect
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
-from tests.cluster.proxies import proxy
+from tests.cluster.proxies import proxy, tls_edits
 from tests.cluster.test_coordctl import Shell
 from tests.support import imports
 from tests.support.certificates import Authority, needs_openssl
@@ -245,20 +245,9 @@ def test_nginx_with_tls_serves_only_from_nodes_that_it_has_verified(
     guarded: Guarded, tmp_path: Path, wrong: str
 ) -> None:
     authority = Authority(tmp_path) if wrong == "authority" else guarded.authority
-    certificate, key = guarded.authority.issue("nginx", "127.0.0.1")
-    user, user_key = guarded.authority.certify("user", "nginx")
-    edits = {
-        "#tls ": "",
-        "grpc://": "grpcs://",
-        "http://": "https://",
-        " http2;": " ssl http2;",
-        ":8080;": ":8080 ssl;",
+    edits = tls_edits(guarded.authority) | {
         "coordinator.example.com": "other.example.com" if wrong == "name" else "node",
         "/etc/nginx/coordinator/ca.pem": str(authority.file),
-        "/etc/nginx/coordinator/server.pem": str(certificate),
-        "/etc/nginx/coordinator/server.key": str(key),
-        "/etc/nginx/coordinator/user-nginx.pem": str(user),
-        "/etc/nginx/coordinator/user-nginx.key": str(user_key),
     }
     ports = find_free_ports(2)
     with (

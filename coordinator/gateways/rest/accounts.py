@@ -50,6 +50,12 @@ class Me(Struct, kw_only=True):
     user: Annotated[
         str | None, Meta(description="The caller's user name, or null for an anonymous caller.")
     ]
+    user_exists: Annotated[
+        bool,
+        Meta(
+            description="Whether that user exists. A certificate, such as a proxy's, may have any name."
+        ),
+    ]
     roles: list[str]
     users_enabled: Annotated[
         bool,
@@ -92,6 +98,7 @@ async def describe_caller(call: HttpCall) -> Me:
     user = accounts.user(call.node.user)
     return Me(
         user=call.node.user or None,
+        user_exists=user is not None,
         roles=[] if user is None else list(user.roles),
         users_enabled=accounts.enabled,
         may_read=_ranges(call, Access.READ),

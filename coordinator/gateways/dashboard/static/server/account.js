@@ -25,10 +25,12 @@ export async function identify() {
   const me = await read("/me");
   // Another tab may have logged in or out meanwhile.
   if (token !== credentials.token) return identify();
-  if (me.user || !me.users_enabled) noteUser(me.user ?? "");
+  // A certificate whose name is not a user, such as that of a proxy, logs nobody in.
+  const user = me.users_enabled && me.user_exists === false ? null : me.user;
+  if (user || !me.users_enabled) noteUser(user ?? "");
   credentials.page = me.page_token;
   const found = {
-    user: me.user,
+    user,
     enabled: me.users_enabled,
     root: !me.users_enabled || me.roles.includes("root"),
     mayRead: rangesOf(me.may_read),

@@ -1,0 +1,99 @@
+"""Tests the dashboard's login in clusters that have client certificates: behind nginx, and beside other clients."""
+
+from __future__ import annotations
+
+from contextlib import closing, contextmanager
+
+import pytest
+
+from tests.clients.xds.programs import Programs, bootstrap
+from tests.cluster.proxies import proxy, tls_edits
+from tests.cluster.secured import OPTIONAL, PASSWORD, secured
+from tests.dashboard.conftest import Tab, log_in
+from tests.support.ports import find_free_ports
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard"), pytest.mark.timeout(300)]
+
+
+@contextmanager
+def visit_with_tls(browser, address):
+    # The browser has no option to trust the test's CA.
+    with closing(
+        browser.new_context(base_url=f"https://{address}", ignore_https_errors=True)
+    ) as context:
+        tab = Tab(context)
+        yield tab.page
+    tab.check()
+
+
+def test_behind_nginx_whose_certificate_names_no_user(browser, tmp_path):
+    ports = find_free_ports(2)
+    with (
+        secured(tmp_path, 3, auth_from_start=True) as cluster,
+        cluster.connect(*cluster.of_root) as root,
+        proxy("nginx-shipped", cluster, tmp_path, ports, tls_edits(cluster.authority)),
+        visit_with_tls(browser, f"127.0.0.1:{ports[1]}") as page,
+        root.register("shop", "10.0.0.7", 80, id="shop-1", ttl=60),
+    ):
+        form, user = page.get_by_role("heading", name="Log in"), page.locator(".user")
+        page.goto("/#/services/shop")
+        log_in(page, "ann", "wrong")
+        page.locator(".login").get_by_role("alert").wait_for()
+        assert not user.count()
+        log_in(page, "ann", PASSWORD)
+        page.get_by_text("10.0.0.7:80").wait_for()
+        cluster.kill(cluster.leader())
+        with root.register("shop", "10.0.0.8", 80, ttl=60):
+            page.get_by_text("10.0.0.8:80").wait_for()
+        page.reload()
+        user.get_by_text("ann").wait_for()
+
+        # When a login ends, the page must not fall back to the proxy's name.
+        root.change_password("ann", "new")
+        log_in(page, "ann", "new")
+        page.get_by_role("button", name="Log out").click()
+        form.wait_for()
+
+        # A certificate that names a user needs no login, even if that user has no rights.
+        root.add_user("nginx")
+        page.reload()
+        user.get_by_text("nginx").wait_for()
+        assert not form.count()
+
+
+def test_one_cluster_serves_a_certificate_a_password_and_a_token(browser, tmp_path):
+    with (
+        secured(tmp_path, 3, auth_from_start=True, **OPTIONAL) as cluster,
+        cluster.connect(*cluster.of_root) as root,
+    ):
+        for user, access in (("caller", "read"), ("program", "read-write")):
+            root.add_user(user)
+            root.add_role(user)
+            root.grant_role(user, user)
+            root.grant_permission(user, access, "/services/shop/", prefix=True)
+        certificate, key = cluster.authority.certify("user", "caller")
+        file = bootstrap(
+            "--endpoints", cluster.endpoints[0], f"--cert={certificate}", f"--key={key}"
+        )
+        with (
+            cluster.connect(token=root.create_api_token("program").secret) as program,
+            Programs("python", program, "shop") as programs,
+            visit_with_tls(browser, cluster.endpoints[0]) as page,
+        ):
+
+            def register(name):
+                _, port = programs.serve(name)
+                programs.enter_context(program.register("shop", "127.0.0.1", port, id=name, ttl=60))
+                page.get_by_text(f"127.0.0.1:{port}").wait_for()
+
+            page.goto("/#/services/shop")
+            log_in(page, "ann", PASSWORD)
+            register("one")
+            caller = programs.caller(file)
+            caller.reaches("one")
+            cluster.kill(3)
+            register("two")
+            caller.reaches("one", "two")
+            page.get_by_role("button", name="Drain one").click()
+            page.get_by_role("dialog").get_by_role("button", name="Drain").click()
+            caller.reaches("two")
