@@ -12,10 +12,10 @@ from collections.abc import Mapping
 import msgspec
 
 from coordinator.node.channels.patterns import literal_start
-from coordinator.node.messages import ChannelReport
+from coordinator.node.messages import ChannelQuestion, ChannelReport
 from coordinator.state.accounts import Need, Rights
 from coordinator.state.model import Access
-from coordinator.state.view import prefix_end
+from coordinator.state.view import prefix_end, with_prefix
 
 ROOT = b"/channels/"
 
@@ -30,6 +30,14 @@ def need_of_pattern(pattern: bytes) -> Need:
     """Returns the key permission that is needed to subscribe to a channel pattern."""
     start = ROOT + literal_start(pattern)
     return Need(Access.READ, start, prefix_end(start))
+
+
+def hidden_from(rights: Rights, question: ChannelQuestion) -> Need | None:
+    """Returns the missing right if a question names a channel, or the start of names, that the user may not read."""
+    if question.pattern and (need := need_of_pattern(question.pattern)).low != ROOT:
+        return None if rights.within(Access.READ, with_prefix(need.low)) else need
+    needs = (need_of(Access.READ, name) for name in question.names or ())
+    return next((need for need in needs if not rights.allow(need)), None)
 
 
 def visible(rights: Rights, reports: Mapping[int, ChannelReport]) -> dict[int, ChannelReport]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from ipaddress import ip_address
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
@@ -214,7 +215,7 @@ class UserCatalog:
         return [pair for pair in self._catalog.checked() if self.shows(pair[0])]
 
     def subscribe(self, service: str) -> Subscription:
-        self._require(service)
+        self.require(service)
         subscription = self._catalog.subscribe(service)
         self._catalogs.added(subscription, self, self._user.user)
         if self._user.opened is not None:
@@ -254,12 +255,14 @@ class UserCatalog:
         """Counts the client as a subscriber of `service` while the block serves its request.
 
         The client only counts if its user may see the service. For `EVERY`, access to some services is enough.
+        A request for a hidden service goes to the audit log instead.
         """
         if service == EVERY:
             counts = bool(self._user.rights.within(Access.READ, keys_of(EVERY)))
         else:
             counts = bool(SERVICE_PATTERN.fullmatch(service)) and self.shows(service)
         if not counts:
+            self.note_if_hidden(service, peer)
             yield
             return
         use, subscribers = Use(service, self._user.user, peer, interface), self.subscribers
@@ -274,7 +277,17 @@ class UserCatalog:
         """Counts a DNS client as a subscriber of a service. DNS clients are recorded without a user."""
         self._catalogs.subscribers.note(Use(service, "", client, "dns"))
 
-    def _require(self, service: str) -> None:
+    def note_if_hidden(self, service: str, peer: str | bytes = "") -> None:
+        """Writes a lookup to the audit log if the service exists and the user may not see it.
+
+        This is for protocols whose clients expect "not found". `peer` is a DNS client's packed address if it is bytes.
+        """
+        if self._catalog.revision_of(service) and not self.shows(service):
+            if isinstance(peer, bytes):
+                peer = str(ip_address(peer)) if peer else ""
+            self._user.note_hidden(Need(Access.READ, *bounds(keys_of(service))), peer)
+
+    def require(self, service: str) -> None:
         self._user.require_user()
         if not self.shows(service):
             selector = keys_of(service)

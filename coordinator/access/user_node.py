@@ -29,12 +29,12 @@ from coordinator.access.changes import (
     describe_command,
     describe_member_change,
 )
-from coordinator.access.channels import need_of, need_of_pattern, visible
+from coordinator.access.channels import hidden_from, need_of, need_of_pattern, visible
 from coordinator.access.examination import fullest, without_details
 from coordinator.access.opened import Opened, user_changed
 from coordinator.access.replacements import steps_of
 from coordinator.access.user_quotas import UserQuotas
-from coordinator.audit.entries import Event, host_of
+from coordinator.audit.entries import HIDDEN, Event, host_of
 from coordinator.audit.log import Record
 from coordinator.catalog.ownership import missing_ownership
 from coordinator.certificates.names import members_in
@@ -320,6 +320,18 @@ class UserNode:
         """
         return self._lacking(need, CLIENT.get())
 
+    def note_hidden(self, need: Need | None, peer: str = "") -> None:
+        """Writes to the audit log that a lookup finds nothing only because this right is missing; see `refusal`."""
+        event = msgspec.structs.replace(denial(self._user, need), result=HIDDEN)
+        self._record_denial(event, peer or CLIENT.get())
+
+    def note_if_hidden(self, selector: Selector) -> None:
+        """Calls `note_hidden` if a range has keys, and the user may read no part of it."""
+        if not self.rights.within(Access.READ, selector):
+            found = self._node.state.range(Range(selector, limit=1), counted=False)
+            if isinstance(found, RangeResult) and found.kvs:
+                self.note_hidden(Need(Access.READ, *bounds(selector)))
+
     def _lacking(self, need: Need | None, client: str) -> RequestError:
         if self._node.state.accounts.user(self._user) is None:
             error = permission_denied(f"there is no user {self._user!r}")
@@ -576,7 +588,15 @@ class UserNode:
         self, question: ChannelQuestion, timeout_s: float
     ) -> Mapping[int, ChannelReport]:
         self.require_user()
-        return visible(self.rights, await self._node.channels(question, timeout_s))
+        need = hidden_from(self.rights, question)
+        # Only Redis asks for `names` or for `used` channels, and its clients expect no error.
+        if need is not None and not (question.names or question.used):
+            raise self.refusal(need)
+        reports = await self._node.channels(question, timeout_s)
+        shown = visible(self.rights, reports)
+        if need is not None and any(shown[id].channels != reports[id].channels for id in reports):
+            self.note_hidden(need)
+        return shown
 
     # --- administration ---------------------------------------------------------------------------------
 

@@ -19,6 +19,8 @@ LOST = "lost"
 """The kind of an entry that reports that other entries could not be written. Its `count` is their number."""
 
 OK = "OK"
+HIDDEN = "HIDDEN"
+"""The result of a denied lookup that was answered as if the data did not exist."""
 FURTHER = "FURTHER"
 """The `result` of an entry that only counts events, because they exceeded `audit_entries_per_min_max`."""
 

@@ -18,13 +18,17 @@ from pathlib import Path
 
 import msgspec
 
-from coordinator.audit.entries import CHANGE, FURTHER, LOST, Entry, Event
+from coordinator.audit.entries import CHANGE, FURTHER, HIDDEN, LOST, Entry, Event
 from coordinator.audit.files import AuditFiles, Page, Query
 from coordinator.errors import RequestError, Status
 from coordinator.settings.core import Limits
 
 PERIOD_S = 60.0
 """The period within which repeats of a login or of a denial are only counted. The count is written at its end."""
+HIDDEN_PERIOD_MS = 3_600_000
+"""The period within which a hidden lookup is written only once. Its client gets no error, so it may poll for ever."""
+HIDDEN_MAX, HIDDEN_PER_USER_MAX = 1000, 100
+"""The maximum number of different hidden lookups that are written in that period, in all and for one user."""
 QUEUE_MAX = 10_000
 """The maximum number of entries that wait to be written. Further entries are lost, and only counted."""
 END_S = 1.0
@@ -61,6 +65,9 @@ class AuditLog:
 
         They are grouped by `Event.kind` (login or denial), as the limit on distinct events applies to each kind.
         """
+        self._hidden: dict[str, set[Event]] = {}
+        """The hidden lookups of each user, without their clients, that were written since `_hidden_since_ms`."""
+        self._hidden_count = self._hidden_since_ms = 0
         self._period: asyncio.TimerHandle | None = None
         self._closed = False
 
@@ -71,6 +78,9 @@ class AuditLog:
         now = self._now_ms()
         if event.kind == CHANGE:
             self._enqueue(Entry(event, now))
+            return
+        if event.result == HIDDEN:
+            self._record_hidden(event, now)
             return
         recent = self._recent[event.kind]
         if event not in recent and len(recent) >= self._different_max:
@@ -88,6 +98,22 @@ class AuditLog:
             return
         repeats.count += 1
         repeats.since_ms = repeats.since_ms or now
+
+    def _record_hidden(self, event: Event, now: int) -> None:
+        """Writes a hidden lookup. These have their own limits, so that polling clients displace no other denials."""
+        if abs(now - self._hidden_since_ms) >= HIDDEN_PERIOD_MS:
+            self._hidden, self._hidden_count, self._hidden_since_ms = {}, 0, now
+        if self._hidden_count > HIDDEN_MAX:
+            return
+        written = self._hidden.setdefault(event.user, set())
+        lookup = msgspec.structs.replace(event, client="")
+        if lookup in written or len(written) > HIDDEN_PER_USER_MAX:
+            return
+        if len(written) == HIDDEN_PER_USER_MAX or self._hidden_count == HIDDEN_MAX:
+            event = Event(kind=event.kind, user=event.user, client=event.client, result=FURTHER)
+        written.add(lookup)
+        self._hidden_count += 1
+        self._enqueue(Entry(event, now))
 
     def end_period(self) -> None:
         """Ends the current rate-limiting period: writes how often each event was repeated, and resets the counts."""

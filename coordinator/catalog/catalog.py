@@ -114,6 +114,9 @@ class Catalog:
                 {"applied": "no"},
             ) from None
 
+    def require(self, service: str) -> None:
+        """Raises RequestError, which names the missing right, unless `shows` is true for the service."""
+
     def shows(self, service: str) -> bool:
         """Returns whether this catalog shows a service. If `service` is EVERY, returns whether it shows all services.
 

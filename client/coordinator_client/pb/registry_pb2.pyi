@@ -325,7 +325,7 @@ class ServiceSummary(_message.Message):
     def __init__(self, name: _Optional[str] = ..., instances: _Optional[int] = ..., healthy: _Optional[int] = ...) -> None: ...
 
 class RegistryListResponse(_message.Message):
-    __slots__ = ("header", "revision", "services", "instances", "next_page_token", "display_names")
+    __slots__ = ("header", "revision", "services", "instances", "next_page_token", "display_names", "partial")
     class DisplayNamesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -339,13 +339,15 @@ class RegistryListResponse(_message.Message):
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DISPLAY_NAMES_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     revision: int
     services: _containers.RepeatedCompositeFieldContainer[ServiceSummary]
     instances: _containers.RepeatedCompositeFieldContainer[Instance]
     next_page_token: str
     display_names: _containers.ScalarMap[str, str]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., revision: _Optional[int] = ..., services: _Optional[_Iterable[_Union[ServiceSummary, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., display_names: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    partial: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., revision: _Optional[int] = ..., services: _Optional[_Iterable[_Union[ServiceSummary, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., display_names: _Optional[_Mapping[str, str]] = ..., partial: bool = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("address", "names", "instances", "healthy", "draining")

@@ -20,7 +20,7 @@ from coordinator.catalog.interface import Services
 from coordinator.catalog.reading import last_lists, listing
 from coordinator.catalog.reading.endpoints import EndpointList, Signal, Wanted
 from coordinator.catalog.reading.listing import InstanceFilter
-from coordinator.catalog.reading.subscriptions import Step, Subscription
+from coordinator.catalog.reading.subscriptions import EVERY, Step, Subscription
 from coordinator.errors import invalid
 from coordinator.net.protobuf import PartlyEncoded, field
 from coordinator.net.rpc import CLIENT, Call, Message, Stream, deadline_of
@@ -73,10 +73,13 @@ class RegistryQueries:
             if getattr(request, name):
                 raise invalid(name, "needs a service")
         await self._catch_up(call, local=request.local, min_revision=request.min_revision)
+        if not self._node.user:
+            self._catalog.require(EVERY)
         page = await listing.list_services(
             self._catalog, self._node, request.page_token, request.limit
         )
         response = ListResponse(revision=page.revision, next_page_token=page.next)
+        response.partial = not self._catalog.shows(EVERY)
         for name, instances, healthy, _ in page.items:
             response.services.add(name=name, instances=instances, healthy=healthy)
         names = [each.name for each in page.items]
@@ -89,6 +92,7 @@ class RegistryQueries:
     async def _instances(self, call: Call, request: ListRequest) -> ListResponse:
         after = listing.place_of(request.page_token)
         await self._catch_up(call, local=request.local, min_revision=request.min_revision)
+        self._catalog.require(request.service)
         page = await listing.list_instances(
             self._catalog,
             self._node,

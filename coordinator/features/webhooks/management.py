@@ -207,7 +207,13 @@ class WebhookManager:
         """Returns a webhook that the user may see."""
         webhook = read_webhook(self._node.state, id, self._limits)
         if webhook is None or not _may_see(client.node, webhook):
-            raise RequestError(Status.NOT_FOUND, "WEBHOOK_NOT_FOUND", "there is no such webhook")
+            # The status is not PERMISSION_DENIED, because a user must be able to tell that its own webhook is gone.
+            message = "there is no such webhook"
+            if not client.node.rights.root:
+                message += " among yours; those of other users need the role root"
+            if webhook is not None:
+                client.node.note_hidden(None, client.address)
+            raise RequestError(Status.NOT_FOUND, "WEBHOOK_NOT_FOUND", message)
         return webhook
 
     def _report(self, webhook: Webhook) -> Report:

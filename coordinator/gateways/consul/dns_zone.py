@@ -128,7 +128,7 @@ class ConsulZone(Zone):
         self._wishes = Wishes()
         super().__init__(catalog, domain, ttl_s, negative_ttl_s, server_addresses)
         self._others = others
-        self.note_lookup = others.note_lookup
+        self.note_lookup, self.note_missing = others.note_lookup, others.note_missing
         self._prepared = prepared
         self._on_node, self._record = catalog.on_node, catalog.record
 
@@ -216,6 +216,7 @@ class ConsulZone(Zone):
         named = self._for_client(query, named)
         own = self._catalog.revision_of(named.service) if named.service != NODES else 0
         if not own:
+            self.note_missing(named.service, query.client)
             return self._negative(NXDOMAIN)
 
         def select() -> Sequence[Instance]:

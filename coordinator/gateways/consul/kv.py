@@ -68,6 +68,7 @@ class _Listing:
 
     def __init__(self, call: Call, entries: Entries, selector: Selector) -> None:
         call.node.require_user()
+        call.node.note_if_hidden(selector)
         self._call = call
         self._entries = entries
         self._selector = selector

@@ -116,6 +116,8 @@ class Zone:
     ) -> None:
         self.note_lookup: Callable[[str, bytes], None] = lambda service, client: None
         """Called for each query about a service."""
+        self.note_missing: Callable[[str, bytes], None] = self.note_lookup
+        """Called instead if the catalog does not show the service."""
         self._catalog = catalog
         self._name(domain)
         self._ttl = ttl_s
@@ -274,6 +276,8 @@ class Zone:
         revision = self._catalog.revision_of(named.service)
         every = self._instances_of(named, revision) if revision else None
         if every is None:
+            if not revision:
+                self.note_missing(named.service, query.client)
             return self._negative(NXDOMAIN)
         key = (named.service, named.tag, named.port, named.protocol, named.audience)
         return self._of_instances(query, named, every, key, revision, self._ttl)

@@ -35,6 +35,7 @@ class Zones:
         here before.
         """
         self.first.note_lookup = self.catalog.note_dns_lookup
+        self.first.note_missing = self.catalog.note_if_hidden
 
 
 def _member_addresses(node: Node) -> Sequence[bytes]:

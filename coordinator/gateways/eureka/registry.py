@@ -234,6 +234,10 @@ class Registry:
         }
         if kind == "instance":
             entry = await self._find(services.values(), name, id)
+            if entry is None and visible is not None and not name:
+                hidden = await self._find(self._services.values(), name, id)
+                if hidden is not None:
+                    visible.note_if_hidden(hidden.instance.service)
             head, tail = format.alone(kind)
             return None if entry is None else Body(head, *entry.encoded(format, ADDED), tail)
         if kind == "application":
@@ -252,6 +256,12 @@ class Registry:
         else:
             version = -1
             listed = await self._select(services.values(), lambda e: name in e.addresses(kind))
+            if not listed and visible is not None:
+                every = await self._select(
+                    self._services.values(), lambda e: name in e.addresses(kind)
+                )
+                async for entries in self._paced(every.values()):
+                    visible.note_if_hidden(entries[0].instance.service)
             async for entry in self._paced(chain.from_iterable(listed.values())):
                 statuses[entry.status] += 1
         hash = "".join(f"{status}_{count}_" for status, count in sorted(statuses.items()))

@@ -19,8 +19,9 @@ from coordinator.http_framework.values import Id, session_of, shorten, shown, si
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import list_sessions
 from coordinator.state.commands import Range
-from coordinator.state.model import session_id, signed_id
+from coordinator.state.model import Access, session_id, signed_id
 from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
@@ -178,6 +179,8 @@ class LockReader:
                 break
             reply.locks.append(lock)
             last = path
+        if query.path and not reply.locks:
+            node.require_some(Access.READ, with_prefix(query.path.encode(errors="replace")))
         return reply
 
     async def _queues(

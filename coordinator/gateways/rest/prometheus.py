@@ -55,7 +55,9 @@ async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamRespons
     # whereas it keeps them after an error.
     call.node.require_user()
     await listing.catch_up(call.node, catalog, call.deadline_s(), local=True)
-    with using(call, service := portable_service(query.service)):
+    if service := portable_service(query.service):
+        catalog.require(service)
+    with using(call, service):
         names = [service] if service else catalog.services()
     matches = listing.InstanceFilter(query.healthy, query.tag, query.zone)
     groups, slicer = [], TimeSlicer(call.node.user)

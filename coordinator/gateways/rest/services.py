@@ -21,6 +21,7 @@ from coordinator.catalog.encoding import (
 )
 from coordinator.catalog.reading import listing, past
 from coordinator.catalog.reading.audience import BALANCERS, Audience
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.services.records import own_of
 from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
@@ -86,12 +87,16 @@ class Services(Struct, kw_only=True):
             "recently emptied services are listed, and only on the first page."
         ),
     ]
+    partial: (
+        Annotated[bool, Meta(description="Present if the caller may not discover all services.")]
+        | UnsetType
+    ) = UNSET
     display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
 async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
-    """Returns all services, a page at a time."""
+    """Returns all services that the caller may discover, a page at a time."""
     catalog, token = call.caller.catalog, _page_token(query.next)
     await catch_up(call, local=query.local)
     page = await listing.list_services(catalog, call.node, token, query.limit)
@@ -100,6 +105,7 @@ async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
         revision=page.revision,
         services=[Summary(**each._asdict()) for each in page.items],
         emptied=[] if token else catalog.emptied(),
+        partial=UNSET if catalog.shows(EVERY) else True,
         display_names=await display_names(call, names),
         next=_next(page.next),
     )
@@ -336,10 +342,12 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
     conditions = Conditions.of(call.request)
     catalog, after = call.caller.catalog, listing.place_of(_page_token(query.next))
     await catch_up(call, local=query.local)
+    catalog.require(query.service)
     with using(call, query.service):
         if query.wait and _is_known(call, query.service, conditions):
             await _wait(call, query, conditions)
             await catch_up(call, local=True)
+            catalog.require(query.service)
     headers = {"ETag": f'"{_revisions(call, query.service)[1]}"'}
     if _is_known(call, query.service, conditions):
         return web.Response(status=304, headers=headers)

@@ -138,6 +138,8 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
     """
     node = call.node
     await call.read()
+    if query.name and query.name != node.user:
+        node.require_root()
 
     async def describe(user: model.User) -> User | None:
         tokens = user.tokens[:PARTS_SHOWN] if node.rights.root else ()
@@ -167,6 +169,8 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
     the rights that each role grants.
     """
     await call.read()
+    if query.name and not call.node.rights.root and query.name not in _caller(call).roles:
+        call.node.require_root()
 
     def roles(after: str) -> Iterable[model.Role]:
         accounts = call.node.state.accounts

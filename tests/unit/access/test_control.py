@@ -298,10 +298,10 @@ async def test_services_that_a_user_may_not_see(gated: Gated) -> None:
     assert await names("root") == ["db", "web"]
     assert await names("ann") == ["web"]
     assert await names("bob") == []
-    instances = await gated.call(
-        "ann", "coordinator.v1.Registry/List", registry_pb2.RegistryListRequest(service="db")
-    )
-    assert not instances.instances
+    with pytest.raises(grpc.aio.AioRpcError, match="--discover db"):
+        await gated.call(
+            "ann", "coordinator.v1.Registry/List", registry_pb2.RegistryListRequest(service="db")
+        )
     watches = {}
     for service in ("web", "db", ""):
         stream = gated.stream(

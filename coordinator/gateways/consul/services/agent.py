@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.health import has_agent, is_lost
-from coordinator.catalog.instances import NODES, Instance, node_name
+from coordinator.catalog.instances import NODES, Instance, node_name, portable_service
 from coordinator.catalog.ownership import may_change
 from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
@@ -67,6 +67,8 @@ class Agent:
         if id:
             wanted = full_id(id, node)
             found = [instance for instance in found if instance.full_id == wanted]
+            if found and not any(map(readable, found)):
+                call.catalog.note_if_hidden(found[0].service, call.caller.peer)
         if not rights.root:
             found = list(filter(readable, found))
         # Users with separate rights may have registered the same id for different services. A reply only shows the
@@ -120,6 +122,7 @@ class Agent:
         instances = [instance for instance in listing.instances if instance.name == name]
         found = list(_health(call, listing._replace(instances=instances)))
         if not found:
+            call.catalog.note_if_hidden(portable_service(name))
             return as_wanted(call.request, [], f"ServiceName {name} Not Found", 404)
         worst = max((status for status, _ in found), key=list(STATUSES).index)
         return as_wanted(call.request, [document for _, document in found], worst, STATUSES[worst])
