@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from datetime import UTC, datetime, timedelta
 from typing import Any, BinaryIO
+from urllib.parse import urlsplit
 
 import click
 
@@ -186,10 +187,24 @@ def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> No
 @click.argument("name", type=arguments.text)
 @shared_options
 def delete_user(name: str) -> None:
-    """Deletes a user."""
+    """Deletes a user, and names the webhooks that stop because it owned them."""
     with options().connect() as client:
+        # List them first, because users may delete themselves. A failure must not keep the user alive.
+        owned, failure = [], None
+        try:
+            owned = [each for each in client.webhooks() if each.owner == name]
+        except errors.CoordinatorError as error:
+            failure = error
         client.delete_user(name)
-    report(f"deleted user {name}", user=name)
+    report(f"deleted user {name}", user=name, webhooks=[each.id for each in owned])
+    if failure is not None:
+        warn(f"any webhooks of {name} stop too, but they could not be listed: {failure}")
+    for each in owned:
+        # The rest of a URL often is a secret.
+        host = urlsplit(each.url).hostname
+        warn(
+            f"webhook {each.id} to {host} stops with its owner: add it again as another user, or remove it"
+        )
 
 
 @user.command("passwd")

@@ -81,6 +81,7 @@ def test_users(coordctl: Coordctl) -> None:
     coordctl.client.answers |= {
         "add_user": None,
         "delete_user": None,
+        "webhooks": (),
         "grant_role": None,
         "revoke_role": None,
         "users": ("ann", "evil\x1b[31m"),

@@ -112,17 +112,19 @@ export async function fillIn(title, action, draw, send) {
   return sending;
 }
 
+/** @typedef {Omit<import("../confirm.js").Preview, "etag">} Description */
+
 /**
  * Asks for confirmation, and then deletes a user or role or revokes some of its rights; see `confirmChange`.
  * @param {string} name
  * @param {"users" | "roles"} kind
  * @param {string} account The name of the user or role.
- * @param {(found: any) => Omit<import("../confirm.js").Preview, "etag">} describe
+ * @param {(found: any) => Description | Promise<Description>} describe
  */
 export const confirmAccount = (name, kind, account, describe) =>
   confirmChange(name, async () => {
     const query = { ...named(account), grants: kind === "roles" ? true : null };
     const [found] = (await read(`/${kind}`, query))[kind];
     if (!found) throw new Error(`${account} has been deleted meanwhile.`);
-    return { danger: true, etag: found.etag, ...describe(found) };
+    return { danger: true, etag: found.etag, ...(await describe(found)) };
   });

@@ -78,12 +78,19 @@ const showHoldings = ({ roles, tokens }) =>
     ".",
   );
 
+async function webhooksOf(user) {
+  const { webhooks } = await read("/webhooks");
+  const ids = webhooks.filter(({ owner }) => owner === user).map(({ id }) => id);
+  return ids.length > 0 && ` Its webhooks stop: ${ids.join(", ")}.`;
+}
+
 const deleteUser = (user) =>
-  confirmAccount("delete-user", "users", user, (found) => ({
+  confirmAccount("delete-user", "users", user, async (found) => ({
     title: `Delete the user ${user}`,
     text: [
       isOwn(user) && "This is you. ",
       "Its logins and API tokens end at once, and its programs lose their access. Its keys stay.",
+      await webhooksOf(user).catch(() => " Any webhooks that it owns stop."),
     ],
     details: showHoldings(found),
     action: "Delete",
