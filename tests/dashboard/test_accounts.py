@@ -7,9 +7,9 @@ import pytest
 from coordctl.permissions import spell
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
-from tests.dashboard.test_access import open_as, root
+from tests.dashboard.test_access import nodes, open_as, root
 
-__all__ = ["root"]
+__all__ = ["nodes", "root"]
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 
@@ -63,6 +63,20 @@ def test_a_role_gets_and_loses_rights_by_purpose(page, root):
     assert "<i>billing</i>" not in root.roles()
 
 
+def test_a_missing_right_does_not_look_like_missing_data(page, root):
+    open_as(page, "ann", "cluster")
+    for view, text in {
+        "services": "There are no services that you may see.",
+        "channels": "No channels that you may see.",
+        "channels/news": "This needs the right to read /channels/news.",
+        "access/quotas": "No quotas that you may see.",
+        "access?user=root": "this needs the role root",
+        "sessions/locks?path=/locks/bank/": "--locks bank",
+    }.items():
+        page.goto(f"/#/{view}")
+        page.locator("main").get_by_text(text).first.wait_for()
+
+
 def test_the_life_of_a_user_and_its_token(page, root, nodes):
     open_as(page, "root", "access")
     dialog = page.get_by_role("dialog")
@@ -83,6 +97,7 @@ def test_the_life_of_a_user_and_its_token(page, root, nodes):
     send(dialog, "Change")
     with connect(nodes.endpoints, user="deploy", password="new", timeout_s=60) as deploy:
         deploy.put("/shop/by", "deploy")
+        hook = deploy.create_webhook(f"http://{nodes.endpoints[0]}/none", prefix="/shop/unused/")
     press(page, "Create a token")
     dialog.get_by_label("What it is for").fill("nightly builds")
     press(dialog, "Create")
@@ -106,6 +121,7 @@ def test_the_life_of_a_user_and_its_token(page, root, nodes):
     send(dialog, "Take away")
     page.get_by_text("None, so it may do nothing.").wait_for()
     press(page, "Delete")
+    dialog.get_by_text(f"Its webhooks stop: {hook.id}.").wait_for()
     send(dialog, "Delete")
     rows(page, "Users").get_by_role("link", name="root").first.click()
     assert "deploy" not in root.users()
@@ -128,4 +144,4 @@ def test_a_user_without_the_role_root_gets_no_controls(page, root):
         assert not page.locator("main button").count(), view
     check_view(page, "role-limited")
     page.goto("/#/access?user=root")
-    page.get_by_text("You see no such user.").wait_for()
+    page.get_by_text("this needs the role root").wait_for()

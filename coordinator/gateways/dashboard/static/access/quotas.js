@@ -184,7 +184,12 @@ export const QUOTAS = {
   draw({ quotas, users }, listing) {
     const search = listing.text("search");
     return [
-      matching(quotas, search, (rows) => quotasOf(rows, listing.load), "No quotas."),
+      matching(
+        quotas,
+        search,
+        (rows) => quotasOf(rows, listing.load),
+        isRoot() ? "No quotas." : "No quotas that you may see.",
+      ),
       users &&
         part(
           "Usage",

@@ -71,6 +71,7 @@ export function applicationTable(applications, listing) {
     {
       title: "Applications",
       noun: "application",
+      prefix: "/config/",
       search: "Filter applications",
       healths: HEALTHS,
       columns: COLUMNS,

@@ -74,6 +74,7 @@ export function flagTable(flags, listing) {
     {
       title: "Flags",
       noun: "flag",
+      prefix: "/flags/",
       search: "Filter flags",
       healths: HEALTHS,
       columns: COLUMNS,

@@ -151,6 +151,7 @@ export const serviceTable = (page, listing) =>
     {
       title: "Services",
       noun: "service",
+      prefix: "/services/",
       search: "Name, version or tag",
       healths: HEALTHS,
       columns: COLUMNS,

@@ -188,7 +188,9 @@ export class ChannelsView extends SplitView {
             "Publish",
           ),
       ),
-      this.chart.element,
+      mayRead(key)
+        ? this.chart.element
+        : h("p", { class: "empty" }, `This needs the right to read /channels/${this.name}.`),
       (this.stream || this.messages.length > 0) && this.#messages(),
     ];
   }

@@ -136,6 +136,7 @@ export class ConfigView extends SplitView {
 
   summary() {
     const documents = this.item?.documents;
+    if (!documents?.length && this.item?.lacking?.length) return null;
     return documents && h("span", { class: "quiet" }, counted(documents.length, "document"));
   }
 

@@ -3,6 +3,7 @@
 import { h, shows } from "../lib/dom.js";
 import { badge, table } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
+import { mayReadAll } from "../server/account.js";
 import { filters, nothing } from "./listing.js";
 
 /** Rows on a page. */
@@ -19,6 +20,7 @@ const HEALTH = "health";
  * @typedef {object} Layout
  * @property {string} title
  * @property {string} noun The word for one row, such as "service".
+ * @property {string} [prefix] The keys that a user must be allowed to read in order to see all rows.
  * @property {string} search The label of the search field.
  * @property {Healths} healths
  * @property {import("../lib/table.js").Column[]} columns One column must have the `order` "health".
@@ -87,9 +89,11 @@ export const LAST_CHANGE = [
  * @param {Page} page
  * @param {Listing} listing
  */
-export function overview({ title, noun, search, healths, columns, empty, choices }, page, listing) {
+export function overview(layout, page, listing) {
+  const { title, noun, prefix, search, healths, columns, empty, choices } = layout;
+  const partial = !!prefix && !mayReadAll(prefix);
   const total = Object.values(page.healths).reduce((sum, count) => sum + count, 0);
-  if (!total) return empty;
+  if (!total) return partial ? nothing(`There are no ${noun}s that you may see.`) : empty;
   const order = { by: listing.text("sort") || HEALTH, reversed: !!listing.text("reverse") };
   const sortBy = (by, reversed = false) =>
     listing.set({ sort: by === HEALTH ? "" : by, reverse: reversed ? "true" : "" });
@@ -136,6 +140,7 @@ export function overview({ title, noun, search, healths, columns, empty, choices
         { key: "count", class: "quiet", role: "status" },
         page.matching < total && `${number(page.matching)} of `,
         counted(total, noun),
+        partial && " that you may see",
       ),
     ),
     page.rows.length > 0

@@ -4,6 +4,7 @@ import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
+import { isRoot } from "../server/account.js";
 import { connection } from "../server/connection.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
@@ -253,7 +254,13 @@ export class SplitView {
       showMissing(this.missing),
       !shown && !this.missing && h("p", { class: "empty" }, this.failure || "Loading …"),
       shown?.length === 0 &&
-        h("p", { class: "empty" }, this.filter ? "Nothing has such a name." : `No ${noun} yet.`),
+        h(
+          "p",
+          { class: "empty" },
+          this.filter
+            ? "Nothing has such a name."
+            : `No ${noun} ${isRoot() ? "yet" : "that you may see"}.`,
+        ),
       h(
         "ul",
         { class: "choices" },
