@@ -82,7 +82,7 @@ def services(client: Client, context: click.Context, typed: str) -> Iterable[str
     If that name does not start with `typed`, the service's portable (normalized) name is returned instead.
     """
     names = service_names(client, local=True)
-    found = client.services(local=True)
+    found = client.services(local=True) if names.visible is None else names.visible
     return [names[each] if names[each].startswith(typed) else each for each in found]
 
 

@@ -13,6 +13,7 @@ from coordctl import arguments, output
 from coordctl.config_files.stored import SCHEMAS
 from coordctl.edits import put_keeping_session
 from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.readable import read_readable
 from coordinator_client import (
     Client,
     Delete,
@@ -96,7 +97,7 @@ def list_documents(application: str | None) -> None:
     """
     with options().connect() as client:
         prefix = ROOT if application is None else prefix_of(application)
-        kvs = client.range(prefix, prefix=True).kvs
+        kvs = read_readable(client, prefix, "documents")
     rows = []
     for kv in kvs:
         following = read_next(kv.value) if kv.name.endswith(NEXT) else None

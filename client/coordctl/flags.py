@@ -17,7 +17,8 @@ from coordctl import arguments
 from coordctl.edits import report_session
 from coordctl.keys import fail_not_found
 from coordctl.options import options, print_error, shared_options
-from coordinator_client import Client, KeyValue
+from coordctl.readable import read_readable, report_partial, rights_of
+from coordinator_client import Access, Client, KeyValue
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._sync.flag_edits import (
@@ -84,22 +85,13 @@ def flag() -> None:
     """Creates, switches and rolls out feature flags."""
 
 
-def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
-    """Returns the keys under `prefix` that the user may read. Raises PermissionDenied if all access there is denied."""
-    try:
-        return list(client.range_all(prefix, prefix=True))
-    except PermissionDenied:
-        with client.watch(prefix, prefix=True, snapshot=True, readable_only=True) as watch:
-            return watch.next(options().timeout_s).kvs
-
-
 def read_flags(client: Client) -> FlagTable[KeyValue]:
     """Returns all flags that the user may read.
 
     If a flag's definition is invalid, the result has the last valid definition from the key's history.
     """
     table = FlagTable[KeyValue]()
-    table.replace(read_readable(client, ROOT))
+    table.replace(read_readable(client, ROOT, "flags"))
     for name in table.lost():
         versions = client.history(ROOT + name)
         table.restore(name, [each.kv for each in versions if not each.deleted])
@@ -177,20 +169,24 @@ def show_written(
     metavar="DAYS",
     help="List only flags that can probably be deleted. Such a flag has not changed for DAYS days. In addition, it "
     "either was not evaluated in that time or gives all users the same value. This option needs the right to read "
-    "all keys below /flags-evaluated/.",
+    "each flag's key below /flags-evaluated/.",
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
     """Lists all flags, and shows for each who gets which variant."""
     with options().connect() as client:
         table = read_flags(client)
-        try:
-            uses = list(client.range_all(use.ROOT, prefix=True))
-        except PermissionDenied:
-            if stale is not None:
-                # Without the evaluation times, flags that are in use would look stale.
-                raise
-            uses = []
+        rights = rights_of(client)
+        keys = [
+            use.PREFIX + table.records[name].key.removeprefix(ROOT.encode()) for name in table.flags
+        ]
+        hidden = [key for key in keys if not rights.allow(Access.READ, key)]
+        if hidden and stale is not None:
+            # Without the evaluation times, flags that are in use would look stale. The refusal names the right.
+            client.get(hidden[0])
+        if hidden:
+            report_partial("times of evaluation")
+        uses = read_readable(client, use.ROOT) if len(hidden) < len(keys) else ()
         times = {kv.key.removeprefix(use.PREFIX): use.read_time(kv.value) for kv in uses}
         rows = []
         for name, found in sorted(table.flags.items()):

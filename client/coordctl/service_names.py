@@ -17,6 +17,9 @@ from coordinator_client.pb import registry_pb2
 class ServiceNames(dict[str, str]):
     """Maps portable service names to the names that were registered. An unknown name maps to itself."""
 
+    visible: list[str] | None = None
+    """The services that the user may discover, unless it may discover all."""
+
     def __missing__(self, name: str) -> str:
         return name
 
@@ -41,6 +44,8 @@ def service_names(client: Client, *, local: bool = False) -> ServiceNames:
             reply = ask(client, calls.REGISTRY_LIST, request)
             for portable, name in reply.display_names.items():
                 found.note(portable, name)
+            if reply.partial:
+                found.visible = [*(found.visible or ()), *(each.name for each in reply.services)]
             if not reply.next_page_token:
                 break
             request.page_token = reply.next_page_token

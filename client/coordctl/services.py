@@ -22,9 +22,11 @@ from coordctl.options import (
     shared_options,
 )
 from coordctl.processes.child import Child, require_unix
+from coordctl.readable import report_partial, rights_of
 from coordctl.service_names import ServiceNames, service_names
 from coordctl.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client import (
+    Access,
     Cause,
     Change,
     ChangeType,
@@ -372,6 +374,8 @@ def death_text(dead: pb.DeadService) -> str:
 def list_services(client: Client) -> None:
     failed = failed_services(client)
     found = {name: client.instances(name, proxies=False) for name in client.services()}
+    if not rights_of(client).allow(Access.READ, ROOT, prefix=True):
+        report_partial("services")
     counted = [
         (name, len(instances), sum(instance.passing for instance in instances))
         for name, instances in found.items()

@@ -21,7 +21,7 @@ from coordctl.config_files.layout import (
     shows_application,
     usual_paths,
 )
-from coordctl.config_files.stored import Stored, read_schemas, read_stored
+from coordctl.config_files.stored import Stored, read_schemas, read_stored, refuse_application
 from coordctl.options import (
     EXIT_FAILED,
     EXIT_USAGE,
@@ -30,7 +30,8 @@ from coordctl.options import (
     shared_options,
     warn,
 )
-from coordinator_client import Client, Delete, Key, LimitExceeded, PermissionDenied, Put
+from coordctl.readable import report_partial
+from coordinator_client import Client, Delete, Key, LimitExceeded, Put
 from coordinator_common.configuration import review
 from coordinator_common.configuration.changes import show_difference
 from coordinator_common.configuration.documents import FORMATS
@@ -103,7 +104,7 @@ def _compare(
     stored = read_stored(client, {*applications, *possible})
     for name in applications:
         if name in stored.denied:
-            raise stored.denied[name]
+            refuse_application(client, name)
     matches = match_files(folder.names(applications), stored.documents(label), label)
     first: dict[Place, PurePosixPath] = {}
     twice = [
@@ -195,6 +196,10 @@ def push(
         _refuse([f"{directory} has no documents: their names end with {', '.join(FORMATS)}"])
     with options().connect() as client:
         stored, matches = _compare(client, folder, label, applications)
+        for path, match in matches.items():
+            if (name := match.place.application) in stored.denied:
+                print_error(f"{path}: you may not read {prefix_of(name)}: use --exclude")
+                refuse_application(client, name)
         changes = _changed_files(folder, matches, stored, label)
         places = {match.place for match in matches.values()}
         if prune:
@@ -228,10 +233,6 @@ def _changed_files(
     changes, faults = [], []
     for path, match in matches.items():
         place, content = match.place, folder.files[path]
-        if place.application in stored.denied:
-            raise PermissionDenied(
-                f"{path}: you may not read {prefix_of(place.application)}: use --exclude"
-            )
         before = documents[place].value if place in documents else None
         unchanged = before is not None and _same(place, before, content)
         try:
@@ -371,6 +372,8 @@ def pull(
     folder = read_folder(directory, exclude)
     with options().connect() as client:
         stored, matches = _compare(client, folder, label, applications)
+    if stored.partial and not applications:
+        report_partial("documents")
 
     def wanted(place: Place) -> bool:
         name = place.application

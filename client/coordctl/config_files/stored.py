@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
+from typing import NoReturn
 
-from coordinator_client import Client, KeyValue, NotFound, PermissionDenied
+from coordctl.readable import rights_of
+from coordinator_client import Access, Client, KeyValue, PermissionDenied
 from coordinator_common.configuration.keys import ROOT, Place, place_of, prefix_of
 
 SCHEMAS = "/system/schemas"
@@ -18,8 +19,10 @@ class Stored:
     """The configuration keys (below `ROOT`) that were read from the cluster."""
 
     kvs: dict[bytes, KeyValue] = field(default_factory=dict)
-    denied: dict[str, PermissionDenied] = field(default_factory=dict)
+    denied: set[str] = field(default_factory=set)
     """The applications that the user may not read."""
+    partial: bool = False
+    """Whether the user may read only a part of all configuration."""
 
     @property
     def entries(self) -> dict[bytes, bytes]:
@@ -44,36 +47,34 @@ def read_stored(client: Client, applications: Collection[str]) -> Stored:
     If the user may not read all of it, this reads `applications` and the applications that appear in the user's
     permissions.
     """
-    with contextlib.suppress(PermissionDenied):
+    rights = rights_of(client)
+    if rights.allow(Access.READ, ROOT, prefix=True):
         return Stored({kv.key: kv for kv in client.range_all(ROOT, prefix=True)})
-    found = Stored()
+    found = Stored(partial=True)
     revision = client.status().revision
-    for application in sorted({*applications, *_granted(client)}):
-        try:
+    # `place_of` parses whole keys, not prefixes. Append a dummy profile and name to find out which application, if any,
+    # a permission is for.
+    places = (place_of(each.key + b"default/name") for each in rights.permissions)
+    for application in sorted({*applications, *(place.application for place in places if place)}):
+        if rights.allow(Access.READ, prefix_of(application), prefix=True):
             kvs = client.range_all(prefix_of(application), prefix=True, revision=revision)
             found.kvs |= {kv.key: kv for kv in kvs}
-        except PermissionDenied as error:
-            found.denied[application] = error
+        else:
+            found.denied.add(application)
     return found
 
 
-def _granted(client: Client) -> set[str]:
-    """Returns the applications whose prefixes appear in the user's permissions."""
-    found = set()
-    for role in client.auth_status().roles:
-        with contextlib.suppress(PermissionDenied, NotFound):
-            for permission in client.get_role(role).permissions:
-                # `place_of` parses whole keys, not prefixes. Append a dummy profile and name to find out which
-                # application, if any, the permission is for.
-                if place := place_of(permission.key + b"default/name"):
-                    found.add(place.application)
-    return found
+def refuse_application(client: Client, application: str) -> NoReturn:
+    """Raises the cluster's own refusal for one of `Stored.denied`, which names the right and is in the audit log."""
+    client.range(prefix_of(application), prefix=True, count_only=True)
+    raise PermissionDenied("your rights have just changed: try again")
 
 
 def read_schemas(client: Client, applications: Iterable[str]) -> dict[bytes, bytes] | None:
     """Maps the keys of configuration documents to their JSON Schemas. Returns None if the user may not read these."""
-    for prefixes in ([ROOT], map(prefix_of, sorted(applications))):
-        with contextlib.suppress(PermissionDenied):
+    rights = rights_of(client)
+    for prefixes in ([ROOT], [*map(prefix_of, sorted(applications))]):
+        if all(rights.allow(Access.READ, SCHEMAS + each, prefix=True) for each in prefixes):
             return {
                 kv.key.removeprefix(SCHEMAS.encode()): kv.value
                 for prefix in prefixes

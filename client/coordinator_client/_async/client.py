@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import secrets
@@ -42,8 +43,8 @@ from coordinator_common import lazy, validation
 from coordinator_common.tls import Tls
 
 if TYPE_CHECKING:
+    from coordinator_client._async import own_rights, registration, topic_sessions
     from coordinator_client._async import proxies as stored_proxies
-    from coordinator_client._async import registration, topic_sessions
     from coordinator_client._model import channel_messages
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
@@ -53,6 +54,7 @@ else:
     declared = lazy.Module("._services.checks")
     channel_messages = lazy.Module("._model.channel_messages")
     layout = lazy.Module("._services.instances")
+    own_rights = lazy.Module("._async.own_rights")
     registration = lazy.Module("._async.registration")
     service_rules = lazy.Module("coordinator_common.service_rules")
     service_settings = lazy.Module("._services.service_settings")
@@ -445,11 +447,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         a user, a service is listed only if it has an instance or a proxy, such as a load balancer (see
         `Client.set_service_proxies`).
         """
-        try:
-            found = await self.children(layout.ROOT, local=local)
-            return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
-        except errors.PermissionDenied:
-            names: list[str] = []
+        # A local read can't ask for the rights first, because that needs a majority.
+        if local or (await own_rights.own_rights(self._connection)).allow(
+            model.Access.READ, layout.ROOT, prefix=True
+        ):
+            with contextlib.suppress(errors.PermissionDenied):
+                found = await self.children(layout.ROOT, local=local)
+                return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
+        names: list[str] = []
         request = registry_pb2.RegistryListRequest(local=local)
         while True:
             reply = await self._connection.call(calls.REGISTRY_LIST, request, safe=True)

@@ -6,8 +6,9 @@ import time
 
 from coordinator_client import errors
 from coordinator_client._async.keys import KeySpace
+from coordinator_client._async.own_rights import own_rights
 from coordinator_client._model.operations import Put
-from coordinator_client._model.values import KeyValue
+from coordinator_client._model.values import Access, KeyValue
 from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
 from coordinator_common.flags import use
@@ -21,12 +22,6 @@ TIMEOUT_S = 1.0
 PART_FLAGS = 100
 """The largest number of flags whose times of last use are written in one transaction."""
 JOIN_TIMEOUT_S = 10.0
-REFUSALS_MAX = 3
-"""The number of flags for which the cluster may deny permission before reporting stops.
-
-After that many refusals, the user is assumed to have read-only access. Further attempts are avoided because each
-refusal adds an entry to the audit log.
-"""
 
 
 class UseReporter:
@@ -36,8 +31,6 @@ class UseReporter:
         self._keys = keys
         self._table = table
         self._stop = io.Flag()
-        self._reads_all = True
-        self._refused: set[str] = set()
         self._worker: io.Worker | None = None
         forks.register(self)
 
@@ -66,36 +59,31 @@ class UseReporter:
 
     async def _report(self) -> None:
         evaluated, self._table.evaluated = self._table.evaluated, set()
-        evaluated = evaluated.copy() - self._refused
+        if not evaluated:
+            return
         try:
-            if evaluated and not (
-                self._reads_all and await self._renew(evaluated, use.ROOT, prefix=True)
-            ):
-                # The user lacks the permission for the whole prefix, but might have it for some flags. So try the flags
-                # one by one.
-                self._reads_all = False
-                for name in sorted(evaluated):
-                    if len(self._refused) >= REFUSALS_MAX:
-                        return
-                    if not await self._renew({name}, use.PREFIX + encode_name(name), prefix=False):
-                        self._refused.add(name)
+            rights = await own_rights(self._keys._connection, TIMEOUT_S)
+            keys = {name: use.PREFIX + encode_name(name) for name in evaluated.copy()}
+            names = {name for name, key in keys.items() if rights.allow(Access.WRITE, key)}
+            if names and rights.allow(Access.READ, use.ROOT, prefix=True):
+                await self._renew(names, use.ROOT, prefix=True)
+                return
+            for name in sorted(names):
+                if rights.allow(Access.READ, keys[name]):
+                    await self._renew({name}, keys[name], prefix=False)
         except errors.CoordinatorError as error:
             _log.debug("the use of feature flags could not be reported: %s", error)
 
-    async def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> bool:
-        """Updates each time of last use of `flags` that is outdated; returns False if permission is denied.
+    async def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> None:
+        """Updates each time of last use of `flags` that is outdated.
 
         `key` and `prefix` select the keys from which the stored times are read.
         """
-        try:
-            found = await self._keys.range(key, prefix=prefix, local=True, timeout_s=TIMEOUT_S)
-            known = {kv.name.removeprefix(use.ROOT): kv.value for kv in found.kvs}
-            now_s = time.time()
-            names, value = use.outdated(flags, known, now_s), use.write_time(now_s)
-            for start in range(0, len(names), PART_FLAGS):
-                part = names[start : start + PART_FLAGS]
-                puts = [Put(use.PREFIX + encode_name(name), value) for name in part]
-                await self._keys.txn().then(*puts).commit(timeout_s=TIMEOUT_S)
-        except errors.PermissionDenied:
-            return False
-        return True
+        found = await self._keys.range(key, prefix=prefix, local=True, timeout_s=TIMEOUT_S)
+        known = {kv.name.removeprefix(use.ROOT): kv.value for kv in found.kvs}
+        now_s = time.time()
+        names, value = use.outdated(flags, known, now_s), use.write_time(now_s)
+        for start in range(0, len(names), PART_FLAGS):
+            part = names[start : start + PART_FLAGS]
+            puts = [Put(use.PREFIX + encode_name(name), value) for name in part]
+            await self._keys.txn().then(*puts).commit(timeout_s=TIMEOUT_S)

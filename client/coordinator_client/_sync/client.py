@@ -47,13 +47,14 @@ if TYPE_CHECKING:
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
     from coordinator_client._services import service_settings, service_table
+    from coordinator_client._sync import own_rights, registration, topic_sessions
     from coordinator_client._sync import proxies as stored_proxies
-    from coordinator_client._sync import registration, topic_sessions
     from coordinator_common import service_rules
 else:
     declared = lazy.Module("._services.checks")
     channel_messages = lazy.Module("._model.channel_messages")
     layout = lazy.Module("._services.instances")
+    own_rights = lazy.Module("._sync.own_rights")
     registration = lazy.Module("._sync.registration")
     service_rules = lazy.Module("coordinator_common.service_rules")
     service_settings = lazy.Module("._services.service_settings")
@@ -444,12 +445,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         a user, a service is listed only if it has an instance or a proxy, such as a load balancer (see
         `Client.set_service_proxies`).
         """
-        try:
-            found = self.children(layout.ROOT, local=local)
-            return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
-        except errors.PermissionDenied:
-            signals.pass_on()
-            names: list[str] = []
+        # A local read can't ask for the rights first, because that needs a majority.
+        if local or (own_rights.own_rights(self._connection)).allow(
+            model.Access.READ, layout.ROOT, prefix=True
+        ):
+            with signals.suppress(errors.PermissionDenied):
+                found = self.children(layout.ROOT, local=local)
+                return tuple(filter(service_rules.SERVICE_PATTERN.fullmatch, found))
+        names: list[str] = []
         request = registry_pb2.RegistryListRequest(local=local)
         while True:
             reply = self._connection.call(calls.REGISTRY_LIST, request, safe=True)

@@ -9,10 +9,11 @@ from typing import Any, Self
 import pytest
 from click.testing import CliRunner, Result
 
-from coordctl import service_names
+from coordctl import readable, service_names
 from coordctl.commands import root
 from coordctl.options import Options
-from coordinator_client import RangeResult
+from coordinator_client import Access, Permission, RangeResult
+from coordinator_client._sync.own_rights import OwnRights
 from coordinator_client.pb.registry_pb2 import RegistryListResponse
 from tests.unit.cli.live import Live, running
 
@@ -68,6 +69,8 @@ def coordctl(monkeypatch: pytest.MonkeyPatch) -> Coordctl:
 
     monkeypatch.setattr(Options, "connect", connect)
     monkeypatch.setattr(service_names, "ask", lambda *_: RegistryListResponse())
+    everything = OwnRights((Permission(Access.READ_WRITE, b"", b"\0"),))
+    monkeypatch.setattr(readable, "own_rights", lambda _: everything)
     return Coordctl(client)
 
 

@@ -1,0 +1,33 @@
+"""Reads what the user may read, without attempts that the audit log would record as denied."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from coordctl.options import options, print_error
+from coordinator_client import Access, Client, KeyValue
+from coordinator_client._sync.own_rights import OwnRights, own_rights
+
+
+def rights_of(client: Client) -> OwnRights:
+    """Returns the rights of the client's user."""
+    return own_rights(client._connection)
+
+
+def report_partial(what: str) -> None:
+    """Tells the user that a list may be incomplete. `what` is a plural, such as "flags"."""
+    print_error(f"{what} that you may not see are left out")
+
+
+def read_readable(client: Client, prefix: str, what: str = "") -> Sequence[KeyValue]:
+    """Returns the keys under `prefix` that the user may read. Raises PermissionDenied if all access there is denied.
+
+    With `what`, a user who may read only some of them is told so.
+    """
+    if rights_of(client).allow(Access.READ, prefix, prefix=True):
+        return list(client.range_all(prefix, prefix=True))
+    with client.watch(prefix, prefix=True, snapshot=True, readable_only=True) as watch:
+        kvs = watch.next(options().timeout_s).kvs
+    if what:
+        report_partial(what)
+    return kvs
