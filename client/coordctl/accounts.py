@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from copy import copy
 from datetime import UTC, datetime, timedelta
 from typing import Any, BinaryIO
 from urllib.parse import urlsplit
@@ -55,7 +56,7 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
     """Logs in, so that later commands and programs need no password.
 
     Stores a login token for the nodes in --endpoints, in a file that only you can read. The token is valid until it
-    expires or the password is changed.
+    expires, you log out, or the password is changed.
     """
     given, password = options().credentials
     name = name or given or os.environ.get(USER_VARIABLE)
@@ -72,12 +73,24 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
     report(f"logged in as {name} until {expires}", user=name, expires=expires, path=str(path))
 
 
-@click.command(short_help="Deletes the token that `login` stored.")
+@click.command(short_help="Ends the login that `login` stored.")
 @shared_options
 def logout() -> None:
-    """Deletes the token that `login` stored for the nodes in --endpoints."""
+    """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes."""
     found = StoredTokens().forget(parse_endpoints(options().endpoints))
-    report("logged out" if found else "you were not logged in", logged_out=found)
+    try:
+        for token in found:
+            as_holder = copy(options())
+            as_holder.user, as_holder.token, as_holder.token_file = None, token, None
+            with as_holder.connect() as client:
+                client.log_out(token)
+    except errors.CoordinatorError as error:
+        warn(
+            "the token is deleted here, but a copy may work until it expires or the password changes"
+        )
+        if getattr(error, "reason", "") != "OLD_VERSION":
+            raise
+    report("logged out" if found else "you were not logged in", logged_out=bool(found))
 
 
 # --- authentication -------------------------------------------------------------------------------

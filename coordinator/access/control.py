@@ -41,15 +41,19 @@ class AccessControl:
         self.shares = node.shares
         self.subscribers = Subscribers(node, catalog)
         self._catalogs = UserCatalogs(node, catalog, self.subscribers)
+        self.logins = Logins(node, node.limits, node.timing, audit.record)
+        logouts = self.logins.logouts
         self.identify = Identifier(
             node,
             audit.record,
+            logouts,
             login_required=login_required,
             auth_from_start=auth_from_start,
             certificate_or_login=certificate_or_login,
         )
         self.streams = UserStreams(node, self.identify.seconds_left)
-        self.logins = Logins(node, node.limits, node.timing, audit.record)
+        logouts.on_change = self.streams.check_users
+        node.on_accounts_change(logouts.accounts_changed)
 
     def node_of(self, user: str, opened: Opened | None = None) -> UserNode:
         """Returns a wrapper of the node that enforces a user's rights. `user` is empty for anonymous callers."""

@@ -7,6 +7,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any
 
+from coordinator.access.logouts import Logouts
 from coordinator.access.tokens import TokenVerifier
 from coordinator.audit.entries import DENIED, LOGIN, Event, host_of, short
 from coordinator.audit.log import Record
@@ -70,6 +71,7 @@ class Identifier:
         self,
         node: Node,
         record: Record = lambda event: None,
+        logouts: Logouts | None = None,
         *,
         login_required: bool = False,
         auth_from_start: bool = False,
@@ -86,13 +88,14 @@ class Identifier:
         self._login_required = login_required
         self._record = record
         self._of_root: set[str] = set()
-        self._verifier = TokenVerifier(node.clock.now_ms)
+        self._verifier = TokenVerifier(node.clock.now_ms, (logouts or Logouts(node)).include)
 
-    def __call__(self, call: Call) -> str:
+    def __call__(self, call: Call, *, past_expiry: bool = False) -> str:
+        """See `TokenVerifier.user_of` for `past_expiry`."""
         accounts = self._node.state.accounts
         if accounts.enabled:
             if (token := _token_of(call)) is not None:
-                user = self._verifier.user_of(accounts, token)
+                user = self._verifier.user_of(accounts, token, past_expiry=past_expiry)
                 if user is None:
                     error = invalid_token()
                     client = host_of(call.peer)
@@ -132,6 +135,10 @@ class Identifier:
             self._of_root.add(serial)
             details = (("certificate", short(serial)),)
             self._record(Event(kind=LOGIN, user=ROOT, client=host_of(call.peer), details=details))
+
+    def past_expiry(self, call: Call) -> str:
+        """Returns the user of a call, even if it carries the expired login of an etcd client."""
+        return self(call, past_expiry=True)
 
     def seconds_left(self, call: Call) -> float | None:
         """Returns the seconds until a call's token expires, or None if the call has no token that expires.

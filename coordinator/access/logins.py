@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from coordinator.access import tokens
 from coordinator.access.login_queue import LoginQueue, source_of
+from coordinator.access.logouts import Logouts
 from coordinator.audit.entries import LOGIN, OK, Event, host_of, short
 from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status, too_many_bytes
@@ -94,6 +95,7 @@ class Logins:
         # not be starved.
         self._thread = ThreadPoolExecutor(1, "passwords")
         self.queue = LoginQueue(limits)
+        self.logouts = Logouts(node, record)
         self.suspensions = 0
         """How often the shortcut was suspended."""
         # Correct pairs of name and password are cached under an HMAC, whose key only this process has.
@@ -121,7 +123,14 @@ class Logins:
         await self._node.read(local=False, min_revision=0, deadline=deadline)
         return await self.login(name, password)
 
-    async def login(self, name: str, password: str, *, lasting: bool = False) -> str:
+    async def login(
+        self,
+        name: str,
+        password: str,
+        *,
+        lasting: bool = False,
+        kind: tokens.Kind = tokens.Kind.NATIVE,
+    ) -> str:
         """Checks a user's password, and returns a token. Raises RequestError.
 
         If `lasting` is true, the token does not expire, and the server uses it in place of the password. Such a token
@@ -134,7 +143,7 @@ class Logins:
                 recall = partial(self._recall, name, password)
                 checked: _Login = await self.queue.run(_source(), name, verify, recall)
                 login = checked
-            token = self._issue(name, login.epoch, self._ttl_ms)
+            token = self._issue(name, login.epoch, self._ttl_ms, kind)
             _make_room(self._familiar)
             self._familiar.setdefault((name, _source()), 0.0)
             return login.token if lasting else token
@@ -228,13 +237,22 @@ class Logins:
         # would be ambiguous, because a name may contain any character.
         return hmac.digest(self._key, f"{len(name)} {name}{password}".encode(), hashlib.sha256)
 
-    def _issue(self, name: str, epoch: int, ttl_ms: int) -> str:
+    def _issue(
+        self, name: str, epoch: int, ttl_ms: int, kind: tokens.Kind = tokens.Kind.INTERNAL
+    ) -> str:
         """Returns a token. Raises RequestError if the user's credentials have changed since they were checked."""
         accounts = self._node.state.accounts
         user = accounts.user(name)
         if not accounts.enabled or user is None or user.epoch != epoch:
             raise login_failed()
-        return tokens.issue(accounts, name, ttl_ms, self._node.clock.now_ms)
+        return tokens.issue(
+            accounts,
+            name,
+            ttl_ms,
+            self._node.clock.now_ms,
+            kind=kind,
+            revision=self._node.state.revision,
+        )
 
     async def _aside(self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)

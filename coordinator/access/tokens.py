@@ -1,13 +1,13 @@
 """Users' login tokens. They are signed with a secret of the cluster, so any member can check any token.
 
-A token consists of a signature, the user's name, the user's epoch and the expiry time, in base64. The epoch is a number
+A token consists of a signature and `Claims`, in base64. The epoch is a number
 that is stored with the user (`model.User`). Setting a new password raises it, and so invalidates all earlier tokens.
 """
 
 from __future__ import annotations
 
 import base64
-import binascii
+import enum
 import hashlib
 import hmac
 import secrets
@@ -26,14 +26,35 @@ CACHED_MAX = 10_000
 """The maximum number of verified tokens that are cached, so that their signatures need not be checked again."""
 
 
-class _Claims(msgspec.Struct, frozen=True, gc=False, array_like=True):
+class Kind(enum.IntEnum):
+    """Where a login was made."""
+
+    UNKNOWN = 0
+    """On a member of a release whose tokens name no kind. It may be the login of an etcd client."""
+    NATIVE = 1
+    ETCD = 2
+    INTERNAL = 3
+    """In the server, for a client that sends its password instead of a token."""
+
+
+class Claims(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What a token says. Older releases write only the fields without a default, and ignore the others."""
+
     user: str
     epoch: int
     expires_ms: int
+    kind: int = Kind.UNKNOWN
+    id: bytes = b""
+    """The store's revision at the login, followed by random bytes."""
+
+    @property
+    def serial(self) -> bytes:
+        """Tells a user's logins of one kind apart, and sorts them by age."""
+        return self.id or self.expires_ms.to_bytes(8)
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(_Claims).decode
+_decode = msgspec.msgpack.Decoder(Claims).decode
 
 
 def _machine_ms() -> int:
@@ -44,14 +65,35 @@ def _sign(secret: bytes, body: bytes) -> bytes:
     return hmac.digest(secret, body, hashlib.sha256)
 
 
+def seal(secret: bytes, body: bytes, purpose: bytes = b"") -> str:
+    """Returns `body` with a signature, in base64. The signature is valid only for the same `purpose`."""
+    return base64.urlsafe_b64encode(_sign(secret, purpose + body) + body).decode().rstrip("=")
+
+
+def unseal(secret: bytes, text: str, purpose: bytes = b"") -> bytes | None:
+    """Returns the body of what `seal` has returned; None for any other text."""
+    try:
+        signed = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+    except ValueError:
+        return None
+    signature, body = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]
+    return body if hmac.compare_digest(signature, _sign(secret, purpose + body)) else None
+
+
 def issue(
-    accounts: Accounts, user: str, ttl_ms: int, now_ms: Callable[[], int] = _machine_ms
+    accounts: Accounts,
+    user: str,
+    ttl_ms: int,
+    now_ms: Callable[[], int] = _machine_ms,
+    *,
+    kind: Kind = Kind.NATIVE,
+    revision: int = 0,
 ) -> str:
     """Returns a token for an existing user. Authentication must be on. See `TokenVerifier` for `now_ms`."""
     record = accounts.user(user)
     assert record is not None and accounts.secret
-    body = _encode(_Claims(user, record.epoch, now_ms() + ttl_ms))
-    return base64.urlsafe_b64encode(_sign(accounts.secret, body) + body).decode().rstrip("=")
+    id = revision.to_bytes(8) + secrets.token_bytes(8)
+    return seal(accounts.secret, _encode(Claims(user, record.epoch, now_ms() + ttl_ms, kind, id)))
 
 
 def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
@@ -60,9 +102,8 @@ def issue_ticket(accounts: Accounts, user: str, expires_s: int) -> str:
     Authentication must be on. `expires_s` is in seconds since 1970. `user` is empty for anonymous callers.
     """
     record = accounts.user(user)
-    body = _encode(_Claims(user, 0 if record is None else record.epoch, expires_s * 1000))
-    signature = _sign(accounts.secret, b"ticket\0" + body)
-    return base64.urlsafe_b64encode(signature + body).decode().rstrip("=")
+    body = _encode((user, 0 if record is None else record.epoch, expires_s * 1000))
+    return seal(accounts.secret, body, b"ticket\0")
 
 
 def check_ticket(accounts: Accounts, ticket: str, now_ms: int) -> tuple[str, int] | None:
@@ -70,12 +111,7 @@ def check_ticket(accounts: Accounts, ticket: str, now_ms: int) -> tuple[str, int
 
     Returns None if the ticket is invalid or has expired.
     """
-    try:
-        signed = base64.urlsafe_b64decode(ticket + "=" * (-len(ticket) % 4))
-    except (ValueError, binascii.Error):
-        return None
-    signature, body = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]
-    if not hmac.compare_digest(signature, _sign(accounts.secret, b"ticket\0" + body)):
+    if (body := unseal(accounts.secret, ticket, b"ticket\0")) is None:
         return None
     claims = _decode(body)
     record = accounts.user(claims.user)
@@ -123,25 +159,41 @@ def api_token_with(accounts: Accounts, secret: str, now_ms: int) -> tuple[str, A
 class TokenVerifier:
     """Verifies login tokens and API tokens, and returns the user to whom each belongs."""
 
-    def __init__(self, now_ms: Callable[[], int] = _machine_ms) -> None:
+    def __init__(
+        self,
+        now_ms: Callable[[], int] = _machine_ms,
+        logged_out: Callable[[Claims], bool] = lambda claims: False,
+    ) -> None:
         """`now_ms` returns the milliseconds since 1970. A node passes the cluster's clock."""
         self._now_ms = now_ms
+        self._logged_out = logged_out
         self._secret = b""
-        self._verified: dict[str, _Claims] = {}
+        self._verified: dict[str, Claims] = {}
 
-    def user_of(self, accounts: Accounts, token: str) -> str | None:
-        """Returns the user that a token was issued for; None if it is not valid, or not any more."""
+    def user_of(self, accounts: Accounts, token: str, *, past_expiry: bool = False) -> str | None:
+        """Returns the user that a token was issued for; None if it is not valid, or not any more.
+
+        With `past_expiry`, the login of an etcd client counts even after it has expired.
+        """
+        claims = self.login_of(accounts, token)
+        if claims is None:
+            found = api_token_with(accounts, token, self._now_ms())
+            return None if found is None else found[0]
+        tolerated = past_expiry and claims.kind in (Kind.ETCD, Kind.UNKNOWN)
+        if claims.expires_ms <= self._now_ms() and not tolerated:
+            return None
+        return None if self._logged_out(claims) else claims.user
+
+    def login_of(self, accounts: Accounts, token: str) -> Claims | None:
+        """Returns the claims of a login with the user's current password. It may have expired, or be logged out."""
         if accounts.secret != self._secret:
             self._secret = accounts.secret
             self._verified.clear()
         claims = self._verified.get(token) or self._verify(token)
         if claims is None:
-            found = api_token_with(accounts, token, self._now_ms())
-            return None if found is None else found[0]
-        if claims.expires_ms <= self._now_ms():
             return None
         user = accounts.user(claims.user)
-        return claims.user if user is not None and user.epoch == claims.epoch else None
+        return claims if user is not None and user.epoch == claims.epoch else None
 
     def seconds_left(self, accounts: Accounts, token: str) -> float | None:
         """Returns the seconds until a token that `user_of` has just accepted expires, or None if it never does."""
@@ -152,15 +204,13 @@ class TokenVerifier:
             expires_ms = 0 if found is None else found[1].expires_ms
         return (expires_ms - self._now_ms()) / 1000 if expires_ms else None
 
-    def _verify(self, token: str) -> _Claims | None:
+    def _verify(self, token: str) -> Claims | None:
+        if not self._secret or (body := unseal(self._secret, token)) is None:
+            return None
         try:
-            signed = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
-        except (ValueError, binascii.Error):
-            return None
-        signature, body = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]
-        if not self._secret or not hmac.compare_digest(signature, _sign(self._secret, body)):
-            return None
-        claims = _decode(body)
+            claims = _decode(body)
+        except msgspec.DecodeError:
+            return None  # The signature was made for another purpose, which the body begins with.
         if len(self._verified) >= CACHED_MAX:
             self._verified.clear()
         self._verified[token] = claims

@@ -62,7 +62,7 @@ from coordinator.node.reads.watches import Allows, WatchStream
 from coordinator.node.serving.refusals import lacking
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool
-from coordinator.state.accounts import Accounts, Concerned, Need, Rights, may_use
+from coordinator.state.accounts import Accounts, Concerned, Need, Rights, logouts_key, may_use
 from coordinator.state.commands import (
     ChangeAccounts,
     ClientCommand,
@@ -462,12 +462,15 @@ class UserNode:
         # again after the wait.
         waits = min_revision > self._node.state.revision
         before = self._node.state.accounts.user(self._user) if waits else None
+        logouts = self._node.state.get(logouts_key(self._user)) if waits else None
         await self._node.read(
             local=local, min_revision=min_revision, deadline=deadline, user=self._user
         )
         if before is not None:
             now = self._node.state.accounts.user(self._user)
             if now is None or now.epoch != before.epoch:
+                raise _changed_meanwhile()
+            if self._node.state.get(logouts_key(self._user)) != logouts:
                 raise _changed_meanwhile()
 
     def readable(self, value: ValueT, *, local: bool, deadline: float) -> asyncio.Future[ValueT]:

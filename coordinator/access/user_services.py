@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
+from coordinator.access.identity import Identifier
 from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
 from coordinator.access.user_streams import EndingStream, RenewableStream, UserStreams
 from coordinator.errors import RequestError
@@ -92,7 +93,10 @@ class PerUser(Generic[MadeT]):
 
     def of(self, call: Call) -> MadeT:
         """Returns the object for the user of a call. Raises RequestError."""
-        user = self._identify(call)
+        return self.named(self._identify(call))
+
+    def named(self, user: str) -> MadeT:
+        """Returns the object for a user."""
         made = self._made.get(user)
         if made is None:
             if len(self._made) > USERS_MAX:
@@ -106,7 +110,7 @@ class UserServices:
 
     def __init__(
         self,
-        identify: Callable[[Call], str],
+        identify: Identifier,
         build: Callable[[str], Sequence[Service]],
         streams: UserStreams,
         freshness: Freshness,
@@ -125,9 +129,10 @@ class UserServices:
         self._identify = identify
         self._streams = streams
         self._anonymous = tuple(build(""))
-        self._find = PerUser(
+        self._methods = PerUser(
             identify, lambda user: _Methods(build(user) if user else self._anonymous)
-        ).of
+        )
+        self._find = self._methods.of
 
     def services(self) -> tuple[Service, ...]:
         """Returns services that identify the user of each call, and pass the call to that user's services."""
@@ -176,7 +181,18 @@ class UserServices:
 
         return SplitMethod(begin, finish, ended)
 
+    def _handler(self, name: _Name, method: Bidi, stream: Call) -> Callable[[Any], Awaitable[None]]:
+        """Returns what serves a new stream. Raises RequestError."""
+        try:
+            user = self._identify(stream, past_expiry=method.opens_after_expiry)
+        except RequestError:
+            if method.asks_for_login is None:
+                raise
+            return method.asks_for_login
+        return self._methods.named(user).streams[name]
+
     def _method(self, name: _Name, method: Unary | Bidi) -> Unary | Bidi:
+        while_open = self._identify.past_expiry if method.outlives_login else self._identify
         if isinstance(method, Unary):
 
             async def log_in(call: Call, request: Any) -> Any:
@@ -187,7 +203,7 @@ class UserServices:
             async def wait(call: Call, request: Any) -> Any:
                 CLIENT.set(call.peer)
                 try:
-                    with self._streams.checked(call, self._identify), self._required(call):
+                    with self._streams.checked(call, while_open), self._required(call):
                         return await self._find(call).unary[name](call, request)
                 except RequestError as error:
                     raise self._judged(error, call) from None
@@ -215,10 +231,10 @@ class UserServices:
                 stream = RenewableStream(stream)
             try:
                 with (
-                    self._streams.checked(stream, self._identify, end),
+                    self._streams.checked(stream, while_open, end),
                     nullcontext() if method.checks_staleness else self._required(stream),
                 ):
-                    await self._find(stream).streams[name](stream)
+                    await self._handler(name, method, stream)(stream)
             except RequestError as error:
                 # Some streams, such as etcd's snapshot download, are meant to work on a member that has no majority.
                 # For these, send the refusal as it is, instead of an error that makes the client try another member.

@@ -1,13 +1,13 @@
 """Ends streams and long waits when their token expires or is revoked, the password changes, or the user is deleted.
 
 A call's credentials are checked when it begins. But a stream can last for days, so they are checked again after each
-change of the accounts, and when the token expires.
+change of the accounts, after a logout, and when the token expires.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -100,7 +100,8 @@ class UserStreams:
         if stream.timer is not None:
             stream.timer.cancel()
         if (left_s := self._seconds_left(stream.call)) is not None:
-            wait_s = min(max(left_s, CHECK_S_MIN), CHECK_S_MAX)
+            # The time is negative for a stream that outlives its login, whose checks thus become ever rarer.
+            wait_s = min(max(abs(left_s), CHECK_S_MIN), CHECK_S_MAX)
             # The timers of all streams with the same token fire together. Queue the checks in `_rechecks`, so that they
             # don't block the event loop.
             loop = asyncio.get_running_loop()
@@ -108,7 +109,11 @@ class UserStreams:
 
     def _accounts_changed(self, concerned: Concerned) -> None:
         if users := concerned.credentials:
-            self._rechecks.add(each for each in self._streams if each.user in users)
+            self.check_users(users)
+
+    def check_users(self, users: Container[str]) -> None:
+        """Checks the credentials of these users' streams again."""
+        self._rechecks.add(each for each in self._streams if each.user in users)
 
     def _check(self, stream: _OpenStream) -> None:
         """Ends a stream if its credentials are no longer valid, or belong to another user now."""

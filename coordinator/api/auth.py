@@ -88,7 +88,10 @@ class AuthService:
             ("Audit", pb.AuditRequest, pb.AuditResponse, AuditSearch(self._node, self._audit)),
         )
         login = Unary("Login", pb.LoginRequest, pb.LoginResponse, self.login, logs_in=True)
-        return Service("coordinator.v1.Auth", (login, *(Unary(*method) for method in methods)))
+        logout = Unary("Logout", pb.LogoutRequest, pb.AuthResponse, self.logout, logs_in=True)
+        return Service(
+            "coordinator.v1.Auth", (login, logout, *(Unary(*method) for method in methods))
+        )
 
     # --- login ------------------------------------------------------------------------------------------
 
@@ -103,6 +106,11 @@ class AuthService:
             )
         ttl_ms = self._node.timing.token_ttl_ms
         return pb.LoginResponse(header=render.header(self._node), token=token, ttl_ms=ttl_ms)
+
+    async def logout(self, call: Call, request: pb.LogoutRequest) -> pb.AuthResponse:
+        """Ends the login of a token."""
+        await self._logins.logouts.log_out(request.token, self._deadline(call))
+        return pb.AuthResponse(header=render.header(self._node))
 
     async def status(self, call: Call, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
         """Returns whether authentication is on, and who the caller is."""

@@ -224,6 +224,8 @@ class Unary:
     """
     logs_in: bool = False
     """Whether the token of a call is ignored, because clients still send their old token when they log in again."""
+    outlives_login: bool = False
+    """Whether a waiting call goes on when the login of an etcd client expires."""
 
 
 @dataclass(frozen=True)
@@ -245,6 +247,12 @@ class Bidi:
     """Whether a call is a watch or a subscription. Such calls have their own queue, so they delay no other calls."""
     renews_token: bool = False
     """Whether the field `token` of a request replaces the stream's token. This can't be combined with `drains`."""
+    outlives_login: bool = False
+    """Whether an open stream goes on when the login of an etcd client expires. The next two fields require this."""
+    opens_after_expiry: bool = False
+    """Whether such an expired login may also open a stream."""
+    asks_for_login: Callable[[Any], Awaitable[None]] | None = None
+    """Otherwise, the handler that tells the client to log in again. Without one, the stream fails."""
 
 
 @dataclass(frozen=True)

@@ -270,6 +270,8 @@ class Server:
         system = self._access.node_of(SYSTEM)
         self._trust = Supervisor(self.node)
         """The tasks for revocations and authentication, which start before any client is served."""
+        self._trust.task("logouts: follow", self._access.logins.logouts.follow)
+        self._trust.task("logouts: keep", self._access.logins.logouts.keep)
         if settings.tls_client_ca_file or peer_tls is not None:
             keeper = RevocationKeeper(system, Path(settings.data_dir), revoked)
             self._measures.revocations_revision = lambda: keeper.revision
@@ -302,7 +304,11 @@ class Server:
             http1=self._host.listener.accept,
             # This `Identifier` does not write refusals to the audit log, because each call is identified again when it
             # is served.
-            users=Users(settings.limits, self.node.shares, Identifier(self.node)),
+            users=Users(
+                settings.limits,
+                self.node.shares,
+                Identifier(self.node, logouts=self._access.logins.logouts).past_expiry,
+            ),
         )
         self._host.metrics(FrontCollector(front.statistics))
         self.node.load.connections = lambda: front.statistics.connections_open

@@ -62,6 +62,7 @@ ROOT = "root"
 """The name of the role that may do everything, and of the user who must have it while authentication is on."""
 SECRET_BYTES = 32
 """The size of the secret that signs login tokens."""
+LOGOUTS = b"/system/logouts/"
 USERS_MAX = 100_000
 ROLES_MAX = 10_000
 ROLES_PER_USER_MAX = 1_000
@@ -85,6 +86,11 @@ DENIED = Failure(Code.PERMISSION_DENIED, "permission denied")
 The member that proposed the command names the missing right in its error for the client.
 """
 TOKEN_EXISTS = Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
+
+
+def logouts_key(user: str) -> bytes:
+    """Returns the key that lists the logins from which a user has logged out; see `access/logouts.py`."""
+    return LOGOUTS + user.encode()
 
 
 # --- what an operation needs ------------------------------------------------------------------------

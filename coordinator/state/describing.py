@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from coordinator.state import commands as c
 from coordinator.state import model
+from coordinator.state.accounts import LOGOUTS
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.description import NEEDS_ACCOUNTS, Description, Proposer
 from coordinator.state.transaction import UNDECODABLE, nests_too_deep, put_with_compare
@@ -38,6 +39,11 @@ def _write(command: c.Write, _: bytes) -> Description:
     only = put_with_compare(op) if type(op) is c.Txn else op
     if type(only) is c.Put and not only.sequence:  # Nearly all commands take this path.
         sessions = (only.session,) if only.session else ()
+        if author == model.SYSTEM and only.key.startswith(LOGOUTS):
+            # Like a change of the accounts, a logout has no `puts`, so that it works while the store is full.
+            return Description(
+                _USER, author, op, op, (), request, numbered_in, sessions, repairs=True
+            )
         return Description(_USER, author, op, op, (only,), request, numbered_in, sessions)
     puts = c.puts_in(op)
     detailed = isinstance(op, c.EntryTxn) or any(isinstance(put, c.DetailedPut) for put in puts)

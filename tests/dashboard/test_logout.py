@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator_client import connect
+from coordinator_client import LoginFailed, connect
 from tests.dashboard.conftest import Tab, log_in
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
@@ -62,6 +62,8 @@ def test_logout_reaches_every_tab(root, page, kind):
         if kind != "open":
             # Without its timers, the tab sends no request that would make it notice the logout.
             other.add_init_script(f"{MISS_EVENTS}; window.setInterval = () => 0")
+            # Nor may the node end the tab's streams, which a tab that is really frozen would not notice.
+            page.route("**/api/v1/logout", lambda route: route.fulfill(json={}), times=1)
         page.get_by_role("button", name="Log out").wait_for()
         other.goto(KEY)
         leave_a_draft(other)
@@ -90,3 +92,20 @@ def test_only_the_same_user_finds_a_draft_after_a_login_has_expired(root, page):
     page.get_by_role("dialog").wait_for(state="detached")
     log_in(page, "root")
     assert_fresh(page)
+
+
+@pytest.mark.parametrize("answered", [True, False])
+def test_a_copy_of_the_token_ends_or_the_page_warns(root, nodes, page, answered):
+    page.goto(KEY)
+    log_in(page, "ann")
+    page.get_by_role("button", name="Log out").wait_for()
+    token = page.evaluate("localStorage['coordinator.token']")
+    if not answered:
+        page.evaluate("() => { window.fetch = () => new Promise(() => {}) }")
+    page.get_by_role("button", name="Log out").click()
+    page.get_by_label("Password").wait_for()
+    assert page.get_by_text("has not confirmed the logout").is_visible() != answered
+    assert not page.evaluate("localStorage['coordinator.token']")
+    if answered:
+        with connect(nodes.endpoints[0], token=token) as client, pytest.raises(LoginFailed):
+            client.get("/motd")

@@ -138,6 +138,7 @@ async def test_the_way_there_and_back_with_tls_and_authentication(
         "COORDINATOR_PASSWORD": PASSWORD,
     }
     failures: list[str] = []
+    valid, ended = [], []
 
     async def check_members(running: str, format_in_use: int) -> None:
         await wait_for_status(fleet, [running] * 3, format_in_use)
@@ -145,6 +146,20 @@ async def test_the_way_there_and_back_with_tls_and_authentication(
             async with connect(endpoint) as anonymous:
                 with pytest.raises(aio.LoginFailed):
                     await anonymous.get("/sessions/old")
+        # Each release accepts the tokens of the other, and logouts outlast a stay with the old one.
+        for issued in valid, ended:
+            issued.append((await root.issue_token("ann", PASSWORD)).token)
+        for token in valid:
+            async with connect(fleet.endpoints, token=token) as client:
+                assert (await client.auth_status()).user == "ann"
+        if running == BUILD:
+            async with connect(fleet.endpoints[0]) as client:
+                for token in ended[-2:]:
+                    await client.log_out(token)
+            for token in ended:
+                async with connect(fleet.endpoints[0], token=token) as client:
+                    with pytest.raises(aio.LoginFailed):
+                        await client.auth_status()
 
     async with (
         Fleet(tmp_path / "fleet", 3, proxied=False, connect=as_root) as fleet,

@@ -45,6 +45,11 @@ class Accounts(io.LoopBound):
         reply = await self._connection.call(calls.LOGIN, request, safe=True)
         return model.Token(reply.token, reply.ttl_ms / 1000)
 
+    async def log_out(self, token: str) -> None:
+        """Ends the login of a token from `issue_token` on all nodes, unless it has ended already. Needs no rights."""
+        request = auth_pb2.LogoutRequest(token=validation.text(token, "token"))
+        await self._connection.call(calls.LOGOUT, request, safe=True)
+
     async def enable_auth(self) -> None:
         """Turns authentication on: from then on, every call must come from an authenticated user.
 

@@ -167,15 +167,17 @@ class StoredTokens:
         self._write(path, {**self._read(path), **dict.fromkeys(endpoints, entry)})
         return path
 
-    def forget(self, endpoints: Sequence[str]) -> bool:
-        """Deletes the tokens for all endpoints; returns whether there was one. Raises OSError."""
+    def forget(self, endpoints: Sequence[str]) -> set[str]:
+        """Deletes the tokens for all endpoints, and returns them. Raises OSError."""
         if self.path is None:
-            return False
+            return set()
         entries = self._read(self.path)
-        left = {name: entry for name, entry in entries.items() if name not in endpoints}
-        if len(left) < len(entries):
-            self._write(self.path, left)
-        return len(left) < len(entries)
+        taken = [entries.pop(name) for name in endpoints if name in entries]
+        if taken:
+            self._write(
+                self.path, {name: each for name, each in entries.items() if each not in taken}
+            )
+        return {str(each.get("token")) for each in taken if isinstance(each, dict)}
 
     def _existing_path(self) -> Path:
         if self.path is None:

@@ -53,6 +53,12 @@ class LoginResponse(_message.Message):
     ttl_ms: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., token: _Optional[str] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
+class LogoutRequest(_message.Message):
+    __slots__ = ("token",)
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    token: str
+    def __init__(self, token: _Optional[str] = ...) -> None: ...
+
 class AuthStatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

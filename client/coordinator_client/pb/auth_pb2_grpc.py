@@ -27,8 +27,8 @@ if _version_not_supported:
 
 class AuthStub(object):
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
-    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
-    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
+    Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     def __init__(self, channel):
@@ -41,6 +41,11 @@ class AuthStub(object):
                 '/coordinator.v1.Auth/Login',
                 request_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.SerializeToString,
                 response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
+                _registered_method=True)
+        self.Logout = channel.unary_unary(
+                '/coordinator.v1.Auth/Logout',
+                request_serializer=coordinator__client_dot_pb_dot_auth__pb2.LogoutRequest.SerializeToString,
+                response_deserializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
                 _registered_method=True)
         self.Status = channel.unary_unary(
                 '/coordinator.v1.Auth/Status',
@@ -151,12 +156,19 @@ class AuthStub(object):
 
 class AuthServicer(object):
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
-    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
-    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
+    Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     def Login(self, request, context):
         """Returns a token for a user with a password.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Logout(self, request, context):
+        """Ends the login of a token on all members, with its streams. Also succeeds if the token is not valid any more.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -306,6 +318,11 @@ def add_AuthServicer_to_server(servicer, server):
                     request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.FromString,
                     response_serializer=coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.SerializeToString,
             ),
+            'Logout': grpc.unary_unary_rpc_method_handler(
+                    servicer.Logout,
+                    request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.LogoutRequest.FromString,
+                    response_serializer=coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.SerializeToString,
+            ),
             'Status': grpc.unary_unary_rpc_method_handler(
                     servicer.Status,
                     request_deserializer=coordinator__client_dot_pb_dot_auth__pb2.AuthStatusRequest.FromString,
@@ -421,8 +438,8 @@ def add_AuthServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Auth(object):
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
-    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login and
-    Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
+    the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
+    Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
     """
 
     @staticmethod
@@ -442,6 +459,33 @@ class Auth(object):
             '/coordinator.v1.Auth/Login',
             coordinator__client_dot_pb_dot_auth__pb2.LoginRequest.SerializeToString,
             coordinator__client_dot_pb_dot_auth__pb2.LoginResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Logout(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coordinator.v1.Auth/Logout',
+            coordinator__client_dot_pb_dot_auth__pb2.LogoutRequest.SerializeToString,
+            coordinator__client_dot_pb_dot_auth__pb2.AuthResponse.FromString,
             options,
             channel_credentials,
             insecure,

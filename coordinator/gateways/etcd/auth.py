@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from coordinator.access.logins import Logins
+from coordinator.access.tokens import Kind
 from coordinator.access.user_node import UserNode
 from coordinator.errors import Status
 from coordinator.gateways.etcd import errors, render
@@ -101,7 +102,7 @@ class AuthService:
         # First catch up with the leader: this member may not know yet that authentication is on, or that the password
         # has changed.
         await self._read(call)
-        token = await self._logins.login(request.name, request.password)
+        token = await self._logins.login(request.name, request.password, kind=Kind.ETCD)
         return pb.AuthenticateResponse(header=render.header(self._node), token=token)
 
     async def status(self, call: Call, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:

@@ -58,11 +58,23 @@ class ElectionService:
             "v3electionpb.Election",
             (
                 Unary(
-                    "Campaign", pb.CampaignRequest, pb.CampaignResponse, self.campaign, waits=True
+                    "Campaign",
+                    pb.CampaignRequest,
+                    pb.CampaignResponse,
+                    self.campaign,
+                    waits=True,
+                    outlives_login=True,
                 ),
                 Unary("Proclaim", pb.ProclaimRequest, pb.ProclaimResponse, self.proclaim),
                 Unary("Leader", pb.LeaderRequest, pb.LeaderResponse, self.leader),
-                Bidi("Observe", pb.LeaderRequest, pb.LeaderResponse, self.observe, watches=True),
+                Bidi(
+                    "Observe",
+                    pb.LeaderRequest,
+                    pb.LeaderResponse,
+                    self.observe,
+                    watches=True,
+                    outlives_login=True,
+                ),
                 Unary("Resign", pb.ResignRequest, pb.ResignResponse, self.resign),
             ),
         )

@@ -45,6 +45,9 @@ class LeaseService:
                     pb.LeaseKeepAliveResponse,
                     self.keep_alive,
                     urgent=True,
+                    outlives_login=True,
+                    # etcd extends a token whenever it renews a lease, so jetcd never logs in again for this stream.
+                    opens_after_expiry=True,
                 ),
                 Unary(
                     "LeaseTimeToLive",

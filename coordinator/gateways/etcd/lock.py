@@ -26,7 +26,14 @@ class LockService:
         return without_status_codes(
             "v3lockpb.Lock",
             (
-                Unary("Lock", pb.LockRequest, pb.LockResponse, self.lock, waits=True),
+                Unary(
+                    "Lock",
+                    pb.LockRequest,
+                    pb.LockResponse,
+                    self.lock,
+                    waits=True,
+                    outlives_login=True,
+                ),
                 Unary("Unlock", pb.UnlockRequest, pb.UnlockResponse, self.unlock),
             ),
         )

@@ -36,6 +36,7 @@ INVALID_ID = -1
 """The watch id in messages about the whole stream, or about a watch that was refused."""
 DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
 """The `cancel_reason` if the user may not read the watched keys. etcd sends the full text of a gRPC error here."""
+INVALID_TOKEN = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
 
 
 @dataclass
@@ -59,8 +60,36 @@ class WatchService:
         """Returns the service for a gRPC server."""
         return Service(
             "etcdserverpb.Watch",
-            (Bidi("Watch", pb.WatchRequest, pb.WatchResponse, self.watch, watches=True),),
+            (
+                Bidi(
+                    "Watch",
+                    pb.WatchRequest,
+                    pb.WatchResponse,
+                    self.watch,
+                    watches=True,
+                    outlives_login=True,
+                    asks_for_login=self.ask_for_login,
+                ),
+            ),
         )
+
+    async def ask_for_login(self, stream: WatchStream) -> None:
+        """Refuses each watch of a stream that began with an expired token, as etcd does.
+
+        jetcd then logs in again and resumes its watch. It would give the watch up if the stream failed instead.
+        """
+        refusal = pb.WatchResponse(
+            header=render.header(self._node),
+            watch_id=INVALID_ID,
+            created=True,
+            canceled=True,
+            cancel_reason=INVALID_TOKEN,
+        )
+        while (request := await stream.receive()) is not None:
+            if not (scheduler := current_scheduler()).has_time():
+                await scheduler.turn("", Kind.WATCHES)
+            if request.HasField("create_request"):
+                await stream.send(refusal)
 
     async def watch(self, stream: WatchStream) -> None:
         """Serves one stream until the client cancels it. Events are still sent after the client has half-closed it."""

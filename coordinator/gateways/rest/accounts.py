@@ -1,4 +1,4 @@
-"""The HTTP endpoints for logging in, and for asking who is logged in."""
+"""The HTTP endpoints for logging in and out, and for asking who is logged in."""
 
 from __future__ import annotations
 
@@ -27,6 +27,18 @@ class Login(Struct, kw_only=True):
 
     token: str
     expires_in_s: int
+
+
+class Logout(Struct, kw_only=True, forbid_unknown_fields=True):
+    """The token of the login to end."""
+
+    token: str
+
+
+class LoggedOut(Struct, kw_only=True):
+    """The confirmation that the token is not valid any more."""
+
+    logged_out: bool
 
 
 class KeyRange(Struct, kw_only=True):
@@ -91,6 +103,12 @@ async def log_in(call: HttpCall, body: Credentials) -> Login:
     return Login(token=token, expires_in_s=call.node.timing.token_ttl_ms // 1000)
 
 
+async def log_out(call: HttpCall, body: Logout) -> LoggedOut:
+    """Ends the login of a token on all nodes, with its streams."""
+    await call.logins.logouts.log_out(body.token, call.deadline_s())
+    return LoggedOut(logged_out=True)
+
+
 async def describe_caller(call: HttpCall) -> Me:
     """Returns the caller's name, roles and rights, and the anti-CSRF token that a web page needs to make changes."""
     await call.read()
@@ -119,5 +137,6 @@ def _ranges(call: HttpCall, access: Access) -> list[KeyRange]:
 
 ENDPOINTS = (
     Endpoint("POST", "/login", log_in, public=True),
+    Endpoint("POST", "/logout", log_out, public=True),
     Endpoint("GET", "/me", describe_caller),
 )

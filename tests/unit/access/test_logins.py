@@ -36,7 +36,7 @@ class Desk:
             self.accounts.change(AddUser(name, "right"))
         self.accounts.change(GrantRole("root", "root"))
         self.accounts.change(EnableAuth(b"secret"))
-        self.checks = 0
+        self.checks = self.revision = 0
         monkeypatch.setattr(module, "hash_password", str)
         monkeypatch.setattr(module, "_matches", str.__eq__)
         self.logins = Logins(

@@ -10,8 +10,9 @@ from typing import Any, cast
 import grpc
 import pytest
 
-from coordinator.access import tokens
+from coordinator.access import api_tokens, tokens
 from coordinator.access.identity import invalid_token
+from coordinator.access.logouts import Logouts
 from coordinator.access.user_streams import EndingStream, UserStreams
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2
@@ -23,6 +24,7 @@ from coordinator.state.commands import (
     AccountChange,
     AddUser,
     ChangePassword,
+    DeleteRange,
     DeleteUser,
     DisableAuth,
     EnableAuth,
@@ -30,8 +32,10 @@ from coordinator.state.commands import (
     RevokeRole,
     Selector,
     SessionOpen,
+    UseVersion,
+    Write,
 )
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import VERSION, Access, Permission
 from coordinator_client.pb import (
     common_pb2,
     kv_pb2,
@@ -40,7 +44,7 @@ from coordinator_client.pb import (
     session_pb2,
     watch_pb2,
 )
-from tests.support.waiting import until
+from tests.support.waiting import soon, until
 from tests.unit.access.conftest import Gated
 
 pytestmark = pytest.mark.ci
@@ -314,3 +318,104 @@ async def test_a_cancelled_stream_is_freed_without_the_garbage_collector() -> No
         await until(lambda: found() is None, 2)
     finally:
         gc.enable()
+
+
+class Expiring:
+    """Makes all calls use one token of ann, and lets it expire on demand."""
+
+    def __init__(self, gated: Gated, kind: tokens.Kind = tokens.Kind.ETCD) -> None:
+        self._gated = gated
+        self.token = tokens.issue(gated.node.state.accounts, "ann", 60_000, kind=kind)
+        gated.metadata = lambda user: [("token", self.token)]
+
+    async def expire(self) -> None:
+        self._gated.access.identify._verifier._now_ms = lambda: 2**50
+        self._gated.access.streams.check_users({"ann"})
+        with pytest.raises(grpc.aio.AioRpcError, match="invalid auth token"):
+            await self._gated.call(
+                "", "etcdserverpb.Lease/LeaseGrant", lease_pb2.LeaseGrantRequest()
+            )
+
+
+async def assert_ends(stream: Any) -> None:
+    with pytest.raises(grpc.aio.AioRpcError) as error:
+        while await asyncio.wait_for(stream.read(), 10) is not grpc.aio.EOF:
+            pass
+    assert error.value.code() is grpc.StatusCode.UNAUTHENTICATED
+
+
+WATCH, KEEP_ALIVE = "etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"
+
+
+async def test_a_logout_on_another_member_ends_the_streams_of_that_login(gated: Gated) -> None:
+    following = asyncio.create_task(gated.access.logins.logouts.follow())
+    await gated.apply(SessionOpen(SESSION, 60_000, None, (), "ann"))
+    others = [await open_stream(gated, "ann", method) for method in STREAMS]
+    login = Expiring(gated)
+    streams = [await open_stream(gated, "ann", method) for method in STREAMS]
+    await Logouts(gated.node).log_out(login.token, soon())
+    for stream in streams:
+        await assert_ends(stream)
+    assert all(each.cancel() for each in (*others, following))
+
+
+@pytest.mark.parametrize("end", [ChangePassword("ann", "new"), DeleteUser("ann"), "logout"])
+async def test_only_etcds_streams_outlive_a_login_and_not_its_revocation(gated: Gated, end) -> None:
+    await gated.apply(SessionOpen(SESSION, 60_000, None, (), "ann"))
+    login = Expiring(gated)
+    streams = {method: await open_stream(gated, "ann", method) for method in STREAMS}
+    await login.expire()
+    watch, keep_alive = streams.pop(WATCH), streams.pop(KEEP_ALIVE)
+    for stream in streams.values():
+        await assert_ends(stream)
+    await gated.put(b"/a/1")
+    assert (await watch.read()).events
+    await keep_alive.write(STREAMS[KEEP_ALIVE][0])
+    assert (await keep_alive.read()).TTL == 60
+    reopened = await open_stream(gated, "ann", KEEP_ALIVE)
+    await gated.change(RevokeRole("ann", "ann"))
+    assert "permission denied" in (await watch.read()).cancel_reason
+    if end == "logout":
+        await gated.access.logins.logouts.log_out(login.token, soon())
+    else:
+        await gated.change(end)
+    for stream in watch, keep_alive, reopened:
+        await assert_ends(stream)
+    await assert_ends(gated.stream("", KEEP_ALIVE, STREAMS[KEEP_ALIVE][1]))
+
+
+async def test_an_expired_login_reads_nothing_on_a_new_stream(gated: Gated) -> None:
+    await Expiring(gated).expire()
+    watch = gated.stream("", WATCH, etcd_watch.WatchResponse)
+    await watch.write(STREAMS[WATCH][0])
+    reply = await watch.read()
+    assert reply.created and reply.canceled and "invalid auth token" in reply.cancel_reason
+    await assert_ends(
+        gated.stream("", "v3electionpb.Election/Observe", concurrency_pb2.LeaderResponse)
+    )
+    with pytest.raises(grpc.aio.AioRpcError, match="invalid auth token"):
+        await gated.call("", "v3lockpb.Lock/Lock", concurrency_pb2.LockRequest(name=b"/a/l"))
+
+
+async def test_the_wait_for_a_lock_outlives_a_login(gated: Gated) -> None:
+    await gated.apply(SessionOpen(SESSION, 60_000, None, (), "ann"))
+    await gated.put(b"/a/l/holder")
+    login, request = Expiring(gated), concurrency_pb2.LockRequest(name=b"/a/l", lease=SESSION)
+    locked = asyncio.create_task(gated.call("", "v3lockpb.Lock/Lock", request))
+    await until(lambda: gated.node.state.session_keys(SESSION))
+    await login.expire()
+    await gated.apply(Write(DeleteRange(Selector(b"/a/l/holder")), author="root"))
+    assert (await locked).key
+
+
+@pytest.mark.parametrize("api_token", [False, True])
+async def test_other_tokens_end_on_time_in_etcds_api(gated: Gated, api_token: bool) -> None:
+    await gated.apply(UseVersion(VERSION), SessionOpen(SESSION, 60_000, None, (), "ann"))
+    login = Expiring(gated, tokens.Kind.NATIVE)
+    if api_token:
+        root = gated.access.node_of("root")
+        _, login.token = await api_tokens.create(root, "ann", "", soon(), expires_ms=2**49)
+    streams = [await open_stream(gated, "ann", method) for method in (WATCH, KEEP_ALIVE)]
+    await login.expire()
+    for stream in *streams, gated.stream("", KEEP_ALIVE, STREAMS[KEEP_ALIVE][1]):
+        await assert_ends(stream)

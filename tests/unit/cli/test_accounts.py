@@ -45,7 +45,9 @@ def test_log_in_and_out(coordctl: Coordctl) -> None:
     assert coordctl.client.calls == [("issue_token", ("ann", "secret"), {})]
     stored = StoredTokens().find(["b:1"])
     assert stored is not None and (stored.user, stored.token) == ("ann", "abc")
-    assert coordctl.run("logout", "--endpoints", "a:1,b:1").stdout == "logged out\n"
+    coordctl.client.answers["log_out"] = None
+    assert coordctl.run("logout", "--endpoints", "b:1").stdout == "logged out\n"
+    assert coordctl.client.calls[-1] == ("log_out", ("abc",), {})
     assert coordctl.json("logout", "--endpoints", "a:1") == {"logged_out": False}
     assert "secret" not in done.output
 

@@ -5,9 +5,9 @@ import { h, render } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
 import { inLine } from "./lib/text.js";
 import { linkTo } from "./routes.js";
-import { account } from "./server/account.js";
+import { account, logOut, reportLogout } from "./server/account.js";
 import { connection } from "./server/connection.js";
-import { credentials, logOut } from "./server/credentials.js";
+import { credentials } from "./server/credentials.js";
 import { showShortcuts } from "./shortcuts.js";
 import { offeredViews, VIEWS } from "./views/all.js";
 
@@ -16,6 +16,7 @@ const THEMES = /** @type {const} */ (["auto", "light", "dark"]);
 
 const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 const [header, bannerArea, main] = ["top", "banner", "main"].map(byId);
+reportLogout();
 
 export class Shell {
   constructor() {

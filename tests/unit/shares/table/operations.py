@@ -43,6 +43,14 @@ def call(name, resources, function):
     needs(*resources)(operation)
 
 
+@way_out
+async def log_out(s, name):
+    one, other = [(await s.client.issue_token("shop", "secret")).token for _ in range(2)]
+    yield
+    await s.client.log_out(one)
+    await s.http("POST", "/api/v1/logout", {"token": other})
+
+
 async def use(block):
     async with block:
         pass

@@ -1,9 +1,10 @@
 /** The current user and that user's rights. The node enforces them; the page uses them only to decide what to offer. */
 
+import { notify } from "../lib/dialog.js";
 import { keyIn } from "../lib/keys.js";
 import { Observable } from "../lib/observable.js";
-import { change, read } from "./api.js";
-import { credentials, noteUser } from "./credentials.js";
+import { change, read, send, urlOf } from "./api.js";
+import { credentials, forgetLogin, noteUser } from "./credentials.js";
 
 /**
  * @typedef {{start: string, end: string | null}} Range A range of keys. `end` is exclusive; null means no end.
@@ -61,6 +62,35 @@ export async function logIn(user, password) {
   noteUser(user);
   credentials.keep(token);
   await identify();
+}
+
+const LOGOUT_WAIT_MS = 3000;
+/** Marks a logout that the cluster has not confirmed, so that the page can say so after its reload. */
+const UNCONFIRMED = "coordinator.unconfirmed";
+
+/** Ends the login in this browser and on all nodes. */
+export function logOut() {
+  sessionStorage.setItem(UNCONFIRMED, "yes");
+  const request = send(urlOf("/logout"), {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify({ token: credentials.token }),
+    keepalive: true,
+    readOnly: true,
+  }).then(
+    () => sessionStorage.removeItem(UNCONFIRMED),
+    () => {},
+  );
+  forgetLogin(Promise.race([request, new Promise((done) => setTimeout(done, LOGOUT_WAIT_MS))]));
+}
+
+/** Warns if the cluster has not confirmed the logout that reloaded this page. */
+export function reportLogout() {
+  if (!sessionStorage.getItem(UNCONFIRMED)) return;
+  sessionStorage.removeItem(UNCONFIRMED);
+  notify("The cluster has not confirmed the logout. A copy of your token may still work.", {
+    failed: true,
+  });
 }
 
 /**

@@ -18,6 +18,8 @@ const lastLogout = localStorage.getItem(LOGOUT);
 /** The user whose data this page holds. It is null before the first login, and empty without authentication. */
 let owner = /** @type {string | null} */ (null);
 let ended = false;
+/** The request that ends this page's login on the nodes. The reload waits for it. */
+let leaving = /** @type {Promise<unknown>} */ (Promise.resolve());
 
 export const credentials = {
   /** The user's bearer token. It is empty if nobody is logged in. */
@@ -47,7 +49,12 @@ export function noteUser(user) {
   endIfUserLeft();
 }
 
-export function logOut() {
+/**
+ * Removes the login from this browser at once.
+ * @param {Promise<unknown>} request
+ */
+export function forgetLogin(request) {
+  leaving = request;
   localStorage.setItem(LOGOUT, String(Math.random()));
   localStorage.removeItem(USER);
   credentials.keep("");
@@ -66,7 +73,7 @@ export function endIfUserLeft() {
   history.replaceState(null, "", linkTo(currentRoute().view));
   // Going back or forward in the browser's history would cancel the reload, so start it again in that case.
   window.addEventListener("hashchange", () => location.reload());
-  location.reload();
+  leaving.then(() => location.reload());
   return true;
 }
 
