@@ -126,7 +126,7 @@ def test_root_drains_a_machine(page, root):
 
 def test_a_user_with_few_rights_drains_what_it_may(page, root):
     open_as(page, "ann", "services")
-    page.get_by_text("2 services", exact=True).wait_for()
+    page.get_by_text("2 services that you may see", exact=True).wait_for()
     begins_with(page, "Services", "mail", "shop")
     check_view(page, "services-limited")
     page.goto("/#/machines")
@@ -178,7 +178,7 @@ def test_applications_and_flags(page, root):
     page.set_viewport_size(size)
     page.get_by_role("button", name="Log out").click()
     log_in(page, "ann")
-    page.get_by_text("1 flag", exact=True).wait_for()
+    page.get_by_text("1 flag that you may see", exact=True).wait_for()
     assert not page.locator("[data-changes]").count()
     check_view(page, "flags-limited")
     page.goto("/#/config")
