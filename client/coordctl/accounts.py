@@ -196,7 +196,7 @@ def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> No
     report(f"added user {name}", user=name)
 
 
-@user.command("delete")
+@user.command("delete", short_help="Deletes a user.")
 @click.argument("name", type=arguments.text)
 @shared_options
 def delete_user(name: str) -> None:
