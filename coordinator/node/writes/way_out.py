@@ -30,6 +30,7 @@ OWN_RESULTS_SIZE_BYTES_MAX = 32 << 20
 
 _CONTROLS = (quota_keys.ROOT, b"/system/revoked/", b"/system/checks/")
 _WEBHOOKS = b"/system/webhooks/"
+_ZOOKEEPER_PASSWORD = "zookeeper.password-sha256"
 _ALIAS = b'"kind":"alias"'
 
 
@@ -41,6 +42,8 @@ class Way(enum.Enum):
     CLAIM = enum.auto()
     HEALTH = enum.auto()
     """Reports on a registered instance. That includes its recovery, or a service would run out of instances."""
+    RENEWAL = enum.auto()
+    """Repeats a registration as a heartbeat. A refusal renews nothing, so it would remove a live instance."""
     FLAG_OFF = enum.auto()
     CONTROL = enum.auto()
     """Changes a quota or rights, revokes a certificate, pauses a webhook, or lets a node take over health checks."""
@@ -80,6 +83,8 @@ def way_of(command: c.Command, described: Description, state: StateMachine) -> W
     if isinstance(command, c.ChangeAccounts):
         return Way.CONTROL
     op, puts = described.effect, described.puts
+    if described.request is None and _confirms_instance(op):
+        return Way.RENEWAL
     if op is None or not c.writes(op) or described.adds_details or len(puts) > PUTS_MAX:
         return None
     if turns_off(op, state):
@@ -101,6 +106,9 @@ def _way_of_session(metadata: dict[str, str], size_bytes: int) -> Way | None:
         metadata.keys() == {"service", "instance", "check"} and size_bytes <= GROWTH_BYTES_MAX
     ):
         return Way.CHECK_SESSION
+    # A client of ZooKeeper can't even delete without a session, in which the gateway stores a hash of 64 digits.
+    if metadata.keys() == {_ZOOKEEPER_PASSWORD}:
+        size_bytes -= len(_ZOOKEEPER_PASSWORD)
     return Way.WORKER_SESSION if size_bytes <= SMALL_BYTES_MAX else None
 
 
@@ -131,7 +139,29 @@ def _way_of_put(put: c.Put, command: Description, state: StateMachine) -> Way | 
     unlocks = isinstance(put, c.EntryPut) and put.verb is c.Verb.UNLOCK
     if old is not None and (size < len(old.value) or (unlocks and size == len(old.value))):
         return Way.FREE
-    return None
+    return Way.RENEWAL if _renews(put, state) else None
+
+
+def _confirms_instance(op: c.Op | None) -> bool:
+    """Returns whether an operation only compares the two keys of an instance, as a repeated request of Eureka does."""
+    if not isinstance(op, c.Txn) or op.success or len(op.compares) != 2:
+        return False
+    keys = [each.selector.key for each in op.compares]
+    reads = tuple(c.Range(c.Selector(key)) for key in keys)
+    return op.failure == reads and all(map(services.split_key, keys))
+
+
+def _renews(put: c.Put, state: StateMachine) -> bool:
+    """Returns whether a put adds little to an instance whose session is renewed by registering again."""
+    _, kind, _ = services.split_key(put.key) or ("", "", "")
+    old, session = state.get(put.key), state.session(put.session)
+    if kind not in (services.DEFINITIONS, services.STATES) or old is None or session is None:
+        return False
+    return (
+        old.session == put.session
+        and ("keep_alive", "by instance") in session.metadata
+        and len(put.value) <= len(old.value) + GROWTH_BYTES_MAX
+    )
 
 
 def _exists(key: bytes, command: Description, state: StateMachine) -> bool:

@@ -19,6 +19,7 @@ BYTES = ("write", "bytes")
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "on"}
 TTL_S = 3600
 NOTE = "the database is away"
+MUCH_METADATA = dict.fromkeys("abc", "x" * 400)
 
 
 def needs(*resources):
@@ -64,7 +65,7 @@ def etcd_key(name):
     return {"key": base64.b64encode(f"/{name}".encode()).decode()}
 
 
-def eureka(s, name, status="UP", **metadata):
+def eureka(s, name, status="UP", changed_ms=None, **metadata):
     instance = {"instanceId": "a", "app": name, "hostName": "127.0.0.1", "ipAddr": "127.0.0.1"}
     instance |= {
         "status": status,
@@ -72,7 +73,7 @@ def eureka(s, name, status="UP", **metadata):
         "dataCenterInfo": {"name": "MyOwn"},
         "metadata": metadata,
     }
-    instance |= {"lastDirtyTimestamp": str(10**12 + next(s.numbers))}
+    instance |= {"lastDirtyTimestamp": str(changed_ms or 10**12 + next(s.numbers))}
     return s.http("POST", f"/eureka/apps/{name}", {"instance": instance})
 
 
@@ -117,18 +118,42 @@ call("follow_flags", ("watch",), lambda s, n: use(s.client.flags()))
 call("subscribe", ("subscription",), lambda s, n: use(s.client.subscribe(n)))
 
 
+@way_out
+async def stay_registered_over_http(s, name):
+    path = f"/api/v1/services/{name}/a"
+    body = {"address": "127.0.0.1", "ttl_s": TTL_S}
+    body["checks"] = {"port": {"kind": "tcp", "interval_ms": 600_000, "initial": "passing"}}
+    body["port"] = int(s.addresses[0]["client"].rpartition(":")[2])
+    await s.http("PUT", path, body)
+    yield
+    for more in {}, {"state": "up"}, {"metadata": {"load": "9"}}, {"state": "up", "note": "busy"}:
+        before = len(s.renewed)
+        await s.http("PUT", path, body | more)
+        assert len(s.renewed) == before + 1
+
+
+@way_out
+async def stay_registered_over_eureka(s, name):
+    await eureka(s, name, changed_ms=10**12)
+    yield
+    for more in {"changed_ms": 10**12}, {}, {"load": "9"}:
+        before = len(s.renewed)
+        await eureka(s, name, **more)
+        assert len(s.renewed) == before + 1
+
+
 @needs(*BYTES)
 async def update_over_http(s, name):
     await over_http(s, name)
     yield
-    await over_http(s, name, more="x")
+    await over_http(s, name, **MUCH_METADATA)
 
 
 @needs(*BYTES)
 async def update_over_eureka(s, name):
     await eureka(s, name)
     yield
-    await eureka(s, name, more="x")
+    await eureka(s, name, **MUCH_METADATA)
 
 
 @needs(*BYTES)

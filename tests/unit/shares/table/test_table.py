@@ -6,7 +6,7 @@ import asyncio
 import re
 
 import pytest
-from kazoo.exceptions import KazooException
+from kazoo.exceptions import KazooException, QuotaExceededError
 
 from coordinator.node.sessions import key_ttls
 from coordinator.node.writes import allowance
@@ -106,6 +106,36 @@ async def test_each_operation_at_a_limit(tmp_path, name, monkeypatch):
             if fault := await fault_of(s, rest, blocked):
                 faults.append(f"{operation.__name__} {fault}")
     assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(
+    "name",
+    rows(
+        ("a full state", "a full disk", "state_size_bytes_max", "--writes-per-s"), ("a full state",)
+    ),
+)
+async def test_a_new_client_of_zookeeper_can_free_space(tmp_path, name):
+    # This is no operation of the table, because ZooKeeper's protocol can't say why it refuses a session.
+    async with Stage() as s:
+        await s.start(tmp_path, LIMITS[name].settings)
+        await asyncio.to_thread((await s.zookeeper()).create, "/old")
+        await LIMITS[name].reach(s)
+        client = await s.zookeeper()
+        with pytest.raises(QuotaExceededError):
+            await asyncio.to_thread(client.create, "/new")
+        assert await asyncio.to_thread(client.delete, "/old")
+
+
+async def test_repeated_registrations_have_a_bounded_allowance_of_their_own(tmp_path, monkeypatch):
+    monkeypatch.setattr(allowance, "SIZE_BYTES_MAX", 200)
+    async with Stage() as s:
+        await s.start(tmp_path, {})
+        await over_http(s, "a", more="x")
+        await quota(b"/", size_bytes=1)(s)
+        await over_http(s, "a", more="x" * 201)
+        with pytest.raises(HttpRefusal, match="quota"):
+            await over_http(s, "a", more="x" * 202)
+        await s.client.set_instance_state("a", "a", "critical", NOTE)
 
 
 async def test_a_report_beyond_the_allowance_does_not_prolong_the_last_one(tmp_path, monkeypatch):
