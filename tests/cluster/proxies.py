@@ -14,7 +14,7 @@ from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
-LIFETIME_S = 300
+LIFETIME_S = 900
 
 NGINX = """
 daemon off; master_process off; pid nginx.pid; error_log stderr;
