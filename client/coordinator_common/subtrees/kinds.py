@@ -76,6 +76,7 @@ RESERVED = {
     b"/system/consul/sessions/": Kind.RECORD,
     b"/system/dead/": Kind.RECORD,
     b"/system/deliveries/": Kind.RECORD,
+    b"/system/logouts/": Kind.RECORD,
     b"/system/machines/": Kind.DATA,
     b"/system/quotas/": Kind.DATA,
     b"/system/registries/": Kind.DATA,
