@@ -22,6 +22,9 @@ async def turn_authentication_on(node: UserNode) -> NoReturn:
 
     async def attempt(deadline: float) -> None:
         await node.read(local=False, min_revision=0, deadline=deadline)
+        if node.state.version == 1:
+            # This format has no users, and lasts until all members have started. Each refusal would be audited.
+            return
         for change in (
             AddUser(ROOT),
             GrantRole(ROOT, ROOT),

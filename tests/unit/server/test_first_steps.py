@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
@@ -25,6 +26,19 @@ from tests.support.waiting import until
 def test_root_needs_a_way_to_prove_itself():
     with pytest.raises(ConfigError, match="auth_from_start needs tls_client_ca_file"):
         load({"auth_from_start": True}, {}, sections=())
+
+
+async def test_no_refusals_fill_the_audit_log_while_a_founding_member_is_missing():
+    node = Mock(read=AsyncMock(), propose=AsyncMock())
+    node.state.version, node.state.accounts.enabled = 1, False
+    task = asyncio.create_task(turn_authentication_on(node))
+    try:
+        await until(lambda: node.read.called)
+        assert not node.propose.called
+        node.state.version = 2
+        await until(lambda: node.propose.called)
+    finally:
+        task.cancel()
 
 
 @pytest.mark.ci
