@@ -106,11 +106,12 @@ def read_token(path: Path) -> str:
     # The messages don't name the path, which may be a token in the wrong place.
     try:
         with path.open("rb") as file:
-            content = file.read(2 * TOKEN_SIZE_BYTES_MAX)
+            content = file.read(8 * TOKEN_SIZE_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", error)
         raise InvalidArgument(f"can't read the token file: {why}") from None
-    return _checked(content.decode("utf-8-sig", "replace"), "the content of the token file")
+    text = content.decode(json.detect_encoding(content), "replace")
+    return _checked(text, "the content of the token file")
 
 
 def _checked(token: object, name: str) -> str:

@@ -518,6 +518,12 @@ async def test_a_program_goes_on_when_the_token_in_its_file_is_rotated(
         await client.put("/a/1", "y")
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+def test_a_token_file_may_have_the_encoding_of_any_shell(tmp_path: Path, encoding: str) -> None:
+    (file := tmp_path / "token").write_bytes("hush\r\n".encode(encoding))
+    assert find_credentials([NOWHERE], None, None, {}, token_file=file).token == "hush"
+
+
 def test_arguments_and_named_users_go_before_a_token_in_the_environment() -> None:
     environment = {"COORDINATOR_TOKEN": "t", "COORDINATOR_PASSWORD": "p"}
     assert not find_credentials([NOWHERE], "ann", None, environment).token
