@@ -25,7 +25,12 @@ from coordctl.permissions import (
 from coordctl.service_names import service_names
 from coordinator_client import Access, errors
 from coordinator_client._model.calls import parse_endpoints
-from coordinator_client._transport.credentials import USER_VARIABLE, StoredTokens
+from coordinator_client._transport.credentials import (
+    TOKEN_FILE_VARIABLE,
+    TOKEN_VARIABLE,
+    USER_VARIABLE,
+    StoredTokens,
+)
 from coordinator_common.service_rules import portable_service
 
 ACCESS = click.Choice([access.value for access in Access])
@@ -70,6 +75,8 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
         parse_endpoints(options().endpoints), name, issued.token, round(issued.ttl_s * 1000)
     )
     expires = output.time(datetime.now(UTC) + timedelta(seconds=issued.ttl_s))
+    for variable in filter(os.environ.get, (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE)):
+        warn(f"unset {variable}, or commands that name no user will use it instead of this login")
     report(f"logged in as {name} until {expires}", user=name, expires=expires, path=str(path))
 
 

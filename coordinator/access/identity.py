@@ -28,7 +28,7 @@ def invalid_token() -> RequestError:
     return RequestError(
         Status.UNAUTHENTICATED,
         "INVALID_TOKEN",
-        "the token is not valid any more: log in again",
+        "the token is not valid any more: log in again, or replace the API token",
         {"applied": "no"},
     )
 

@@ -32,8 +32,13 @@ def test_a_logout_outlasts_a_dead_node_deleted_keys_and_restarts(
         root.grant_role("root", "root")
         root.enable_auth()
         other = root.issue_token("root", "top").token
-        run("login", "--user", "root:top")
+        for variable in "COORDINATOR_TOKEN", "COORDINATOR_TOKEN_FILE":
+            monkeypatch.setenv(variable, "stale")
+            assert f"unset {variable}," in run("login", "--user", "root:top")
+            monkeypatch.delenv(variable)
+        assert "warning" not in run("login", "--user", "root:top")
         copy = StoredTokens().find(cluster.endpoints).token
+        root.put("/b", "1")
         cluster.kill(3)
         with (
             connect(cluster.endpoints[1], token=copy, timeout_s=WAIT_S) as client,
@@ -42,6 +47,7 @@ def test_a_logout_outlasts_a_dead_node_deleted_keys_and_restarts(
             assert run("logout", "--user", "root") == "logged out\n"
             with pytest.raises(LoginFailed):
                 watch.next(WAIT_S)
+        assert "/system/logouts/" not in run("export", "/", "--token", other)
         root.delete("/", prefix=True)
         wait_until(lambda: root.get("/system/logouts/root"), WAIT_S)
         cluster.stop()
