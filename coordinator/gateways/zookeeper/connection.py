@@ -11,7 +11,14 @@ import structlog
 
 from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError
-from coordinator.gateways.zookeeper import identities, jute, replies, requests, writes
+from coordinator.gateways.zookeeper import (
+    identities,
+    jute,
+    replies,
+    requests,
+    service_parents,
+    writes,
+)
 from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.protocol import (
     RESTORE_EXTRA_BYTES,
@@ -379,7 +386,13 @@ class Connection(asyncio.Protocol):
                 else:
                     turn = self._queue(xid, request, size, reply, _LISTING_WEIGHT)
                     self._keep(turn, reply, self.zxid)
-        elif op in writes.OPS and client.writer is not None:
+        elif (
+            op in writes.OPS
+            and client.writer is not None
+            and not service_parents.is_wanted(
+                client, request, self._service.settings.zookeeper_services_path
+            )
+        ):
             if self._turns_weight > OVERTAKEN_MAX:
                 return False
             future = client.writer.write(

@@ -12,12 +12,19 @@ import structlog
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.zookeeper import identities, jaas, membership, words
+from coordinator.gateways.zookeeper import identities, jaas, membership, service_parents, words
 from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.connection import Connection
 from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Error, Op, Refusal
 from coordinator.gateways.zookeeper.reads import Reads
-from coordinator.gateways.zookeeper.requests import Auth, Read, Reconfig, Request, SetWatches
+from coordinator.gateways.zookeeper.requests import (
+    Auth,
+    Create,
+    Read,
+    Reconfig,
+    Request,
+    SetWatches,
+)
 from coordinator.gateways.zookeeper.sessions import Sessions
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.gateways.zookeeper.traffic import Traffic
@@ -104,7 +111,7 @@ class Service:
     # --- for connections ------------------------------------------------------------------------------
 
     async def carry_out(self, client: Client, request: Request) -> bytes:
-        """Carries out a request that is neither a read nor a write. Raises Refusal, Expired and RequestError."""
+        """Carries out a request that overlaps with no other one. Raises Refusal, Expired and RequestError."""
         if isinstance(request, Auth) and request.scheme == IMPORT_SCHEME.encode():
             if SUPER not in client.identities:
                 if not (self.settings.zookeeper_import and client.unrestricted):
@@ -116,6 +123,10 @@ class Service:
             body = await identities.authenticate(client, request, self._passwords, self._logins)
             await self.sessions.attach(client)
             return body
+        if isinstance(request, Create):
+            return await service_parents.create(
+                client, request, self.settings.zookeeper_services_path
+            )
         if request.op == Op.LIMITS:
             return self._limits(client)
         if isinstance(request, SetWatches):

@@ -22,7 +22,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, Permission
 from tests.unit.gateways.zookeeper.conftest import serving
-from tests.zookeeper.messages import auth, create, fields, read, set_data, set_watches
+from tests.zookeeper.messages import auth, create, delete, fields, read, set_data, set_watches
 
 pytestmark = pytest.mark.ci
 
@@ -199,3 +199,54 @@ async def test_an_import_without_a_user_passes_no_acl_once_authentication_is_on(
 async def test_a_stranger_who_restores_watches_is_disconnected(members):
     await enable_users(members)
     assert await (await members.connect()).ask(set_watches(0, exists=[b"/a"])) is None
+
+
+def container(path: bytes, data=b"", flags=4, **options):
+    return Op.CREATE_CONTAINER, create(path, data, flags, **options)[1]
+
+
+async def reader_of_services(members):
+    """Returns the connections of Ann, who may read the paths that begin with /s up to /services/x, and of root."""
+    await enable_users(members)
+    readable = Permission(b"/zk/s", b"/zk/services/x", Access.READ)
+    await members.change(GrantPermission("team", readable))
+    ann, root = await members.connect(1), await members.connect()
+    await ann.do(ANN)
+    await root.do(auth(b"digest", b"root:secret"))
+    return ann, root
+
+
+async def test_a_reader_gets_the_container_of_a_service_and_nothing_else(members):
+    ann, root = await reader_of_services(members)
+    await ann.do(create(b"/a"), container(b"/services"), container(b"/services/web"), GET)
+    await ann.do(set_data(b"/a", b"1"), read(Op.GET_CHILDREN, b"/services/web", True))
+    assert (await ann.ask(container(b"/services/web"))).error == Error.NODE_EXISTS
+    for refused in (
+        container(b"/serv"),
+        container(b"/services/x"),
+        container(b"/services/web/instance"),
+        container(b"/services/" + b"a" * 256),
+        container(b"/services/a", b"data"),
+        container(b"/services/a", flags=1),
+        container(b"/services/a", acl=[(1, b"world", b"anyone")]),
+        create(b"/services/a"),
+        set_data(b"/services/web", b""),
+    ):
+        assert (await ann.ask(refused)).error == Error.NO_AUTH, refused
+    await root.do(create(b"/services/web/instance"))
+    assert [event.path for event in await ann.events()] == [b"/services/web"]
+
+
+async def test_an_acl_keeps_a_reader_from_adding_services(members):
+    ann, root = await reader_of_services(members)
+    await root.do(create(b"/services", acl=[(1, b"world", b"anyone")]))
+    assert (await ann.ask(container(b"/services/web"))).error == Error.NO_AUTH
+
+
+async def test_only_readers_are_limited_in_the_number_of_services(members, monkeypatch):
+    monkeypatch.setattr("coordinator.gateways.zookeeper.service_parents.SERVICES_MAX", 1)
+    ann, root = await reader_of_services(members)
+    await ann.do(container(b"/services"), container(b"/services/a"))
+    assert (await ann.ask(container(b"/services/b"))).error == Error.QUOTA_EXCEEDED
+    await root.do(container(b"/services/c"), delete(b"/services/c"), delete(b"/services/a"))
+    await ann.do(container(b"/services/b"))
