@@ -1,17 +1,22 @@
-"""Published Redis clients: redis-cli, redis-py, ioredis and node-redis."""
+"""Published Redis clients: redis-cli, redis-py, Lettuce, ioredis and node-redis."""
 
 from __future__ import annotations
 
 import json
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.clients import recipes
 from tests.clients.packages import need, npm, python_with
+from tests.cluster.from_init import from_init
 from tests.cluster.harness import Cluster
+from tests.support import manual
+from tests.zookeeper.faults import Program
 
 PROGRAMS = Path(__file__).parent / "programs"
 
@@ -58,3 +63,20 @@ def test_ioredis_and_node_redis(port: str) -> None:
     folder = npm("ioredis", "redis", name="redis-js")
     program = shutil.copy(PROGRAMS / "redis_clients.js", folder)
     check_steps(run("node", str(program), port, port))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(900)
+def test_lettuce(tmp_path: Path) -> None:
+    settings = recipes.login("Lettuce")
+    source = PROGRAMS / "lettuce" / "Channels.java"
+    java = recipes.java_with(manual.spans(settings, "."), source, "lettuce", tmp_path)
+    (scheme,) = manual.spans(settings, "redis")
+    with from_init(tmp_path) as cluster, recipes.one_address(cluster, "redis") as address:
+        folder = cluster.add_user("shop", *manual.grants("use Redis's channels"), stores=True)
+        with Program([*java, scheme + address], cwd=folder) as program:
+            program.progress()
+            # The load balancer must keep the connection of an idle subscriber.
+            time.sleep(recipes.BALANCED_OUTAGE_S)
+            recipes.lose_each_node(cluster, recipes.BALANCED_OUTAGE_S, program.progress)
+            assert program.finish().startswith("NOPERM")

@@ -12,9 +12,11 @@ import urllib.request
 import pytest
 
 from coordinator_client import connect
-from tests.clients import packages
+from tests.clients import packages, recipes
+from tests.cluster.from_init import from_init
 from tests.consul.servers import Api, environment
 from tests.consul.test_clients import GO_CLIENT, PROGRAMS, address, kill_nodes
+from tests.support import manual
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
@@ -27,7 +29,7 @@ TEMPLATE = "github.com/hashicorp/consul-template@v0.41.1"
 
 SERVER = """
 import http.server, sys
-from coordinator_client import connect
+from coordinator_client import Tls, connect
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -37,7 +39,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 tags = ["traefik.enable=true", 'traefik.http.routers.web.rule=PathPrefix("/") || Host(`a.example`)']
-with connect(sys.argv[1]) as client, client.register("web", "127.0.0.1", server.server_port, tags=tags):
+client = connect(sys.argv[1], tls=Tls.from_environment())
+with client, client.register("web", "127.0.0.1", server.server_port, tags=tags):
     server.serve_forever()
 """
 
@@ -148,15 +151,14 @@ def test_spring(cluster, client, address, tmp_path):
         wait_logged(lambda: client.instances("orders") == (), log)
 
 
-def test_traefik(cluster, address, tmp_path):
+def test_traefik(tmp_path):
     program = packages.conda("traefik=3.7.1", name="traefik") / "traefik"
     (port, api), log = find_free_ports(2), tmp_path / "log"
     command = [program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]
     command += [f"--entrypoints.web.address=127.0.0.1:{port}", "--api.insecure=true"]
     command += [f"--entrypoints.traefik.address=127.0.0.1:{api}"]
-    command += ["--providers.providersThrottleDuration=100ms"]
-    provider = (f"endpoint.address={address}", "watch=true", "exposedByDefault=false")
-    command += [f"--providers.consulcatalog.{option}" for option in provider]
+    recipe = manual.section("clients/consul.md", "Traefik, Prometheus and consul-template")
+    settings = manual.properties(manual.row(recipe, "Traefik")[0] + "\n" + recipes.login("Traefik"))
 
     def server(name):
         endpoints = ",".join(cluster.endpoints)
@@ -167,7 +169,6 @@ def test_traefik(cluster, address, tmp_path):
         return len(service.get("loadBalancer", {}).get("servers", ()))
 
     def progress():
-        cluster.wait_ready()
         with server("other"):
             wait_logged(lambda: {fetch(port), fetch(port)} == {"steady", "other"}, log)
         crashed_at = time.monotonic()
@@ -175,27 +176,14 @@ def test_traefik(cluster, address, tmp_path):
         print(f"Traefik left the instance {time.monotonic() - crashed_at:.2f} s after its crash")
         assert {fetch(port) for _ in range(4)} == {"steady"}
 
-    with running(log, *command), server("steady"):
-        kill_nodes(cluster, progress)
-
-
-def test_prometheus(cluster, client, address, tmp_path):
-    program = packages.conda("prometheus=2.34.0", name="prometheus") / "prometheus"
-    (port,), log = find_free_ports(1), tmp_path / "log"
-    found = [{"server": address, "refresh_interval": "1s"}]
-    # Drop all targets, because Prometheus should only discover them, not connect to them.
-    job = {"job_name": "a", "consul_sd_configs": found, "relabel_configs": [{"action": "drop"}]}
-    (tmp_path / "config").write_text(json.dumps({"scrape_configs": [job]}))
-
-    def shows(web):
-        answer = json.loads(fetch(port, "/api/v1/targets") or "{}")
-        labels = [t["discoveredLabels"] for t in answer.get("data", {}).get("droppedTargets", ())]
-        seen = [each["__address__"] for each in labels if each["__meta_consul_service"] == "web"]
-        return seen == [f"127.0.0.1:{web}"]
-
-    options = ("--config.file=config", f"--web.listen-address=127.0.0.1:{port}")
-    with running(log, program, *options, cwd=tmp_path):
-        follow_changes(cluster, client, shows, log)
+    with from_init(tmp_path) as cluster, recipes.one_address(cluster, "consul") as address:
+        folder = cluster.add_user(
+            "traefik", *(f"{grant} web" for grant in manual.spans(recipe, "--"))
+        )
+        for name, value in settings.items():
+            command.append(f"--{name}={value.replace('10.0.0.9:8500', address)}")
+        with running(log, *command, cwd=folder), server("steady"):
+            recipes.lose_each_node(cluster, recipes.BALANCED_OUTAGE_S, progress)
 
 
 def test_consul_template(cluster, client, address, tmp_path):

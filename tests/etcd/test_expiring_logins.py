@@ -1,66 +1,71 @@
-"""jetcd and the client for Go keep their locks and watches over many lifetimes of a login's token."""
+"""jetcd and the client for Go keep their locks and watches while tokens expire and nodes are lost."""
 
 from __future__ import annotations
 
+import itertools
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from coordinator_client import DeadlineExceeded, connect
-from coordinator_client.testing.nodes import Nodes
-from tests.clients.packages import go, java
+from coordinator_client import DeadlineExceeded
+from tests.clients import recipes
+from tests.clients.packages import go
+from tests.cluster.from_init import from_init
+from tests.support import manual
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 PROGRAMS = Path(__file__).parent / "clients"
 TOKEN_TTL_S = 4
-QUIET_S = 22
+QUIET_S = 37
 """This is longer than a token and the programs' leases last together."""
 WAIT_S = 60
 
 
-def test_programs_outlive_their_token_but_not_their_password(tmp_path: Path, monkeypatch) -> None:
-    commands = {
-        "go": [go(PROGRAMS / "long_running.go")],
-        "java": java(PROGRAMS / "LongRunning.java"),
-    }
-    monkeypatch.setenv("COORDINATOR_TIMING_TOKEN_TTL_MS", str(TOKEN_TTL_S * 1000))
-    with Nodes(tmp_path / "nodes") as nodes, ExitStack() as stack:
-        with nodes.connect(timeout_s=WAIT_S) as client:
-            client.add_role("ann")
-            client.grant_permission("ann", "read-write", "/a/", prefix=True)
-            for name in ("root", "ann"):
-                client.add_user(name, "top")
-                client.grant_role(name, name)
-            token = client.create_api_token("root").secret
-            client.enable_auth()
-        root = stack.enter_context(connect(nodes.endpoints, token=token, timeout_s=WAIT_S))
+def test_programs_outlive_their_token_but_not_their_password(tmp_path: Path) -> None:
+    calls = manual.spans(recipes.login("jetcd") + manual.section("clients/etcd.md", "etcd"), ".")
+    jetcd = recipes.java_with(calls, PROGRAMS / "LongRunning.java", "java", tmp_path)
+    commands = {"go": [go(PROGRAMS / "long_running.go")], "java": jetcd, "certificate": jetcd}
+    rounds = itertools.count()
+    with (
+        from_init(tmp_path, timing_token_ttl_ms=TOKEN_TTL_S * 1000) as cluster,
+        ExitStack() as stack,
+    ):
+        root = stack.enter_context(cluster.connect())
+        shop = cluster.add_user("shop", *manual.grants("use etcd's API"))
+        # The programs with a password get a certificate without rights.
+        guest = cluster.add_user("guest")
+        root.add_user("ann", "top")
+        root.grant_role("ann", "shop")
+        urls = ",".join(f"https://{endpoint}" for endpoint in cluster.endpoints)
         for name, command in commands.items():
+            folder, password = (shop, []) if name == "certificate" else (guest, ["top"])
             output = stack.enter_context((tmp_path / name).open("w"))
-            program = subprocess.Popen([*command, nodes[0].endpoint, name], stdout=output)
+            program = subprocess.Popen([*command, urls, name, *password], stdout=output, cwd=folder)
             stack.callback(stack.enter_context(program).kill)
 
         def seen(value: str) -> list[str]:
             return [name for name in commands if value in (tmp_path / name).read_text().split()]
 
-        def announce(value: str) -> None:
-            root.put("/a/mode", value)
-            wait_until(lambda: seen(value) == list(commands), WAIT_S)
-            assert len(root.range("/a/locks/", prefix=True).kvs) == len(commands)
+        def holders() -> set[str]:
+            """The programs never take their lock a second time."""
+            return {name for name in commands if root.range(f"/shop/locks/{name}", prefix=True).kvs}
 
-        announce("started")
-        with root.watch("/a/locks/", prefix=True) as locks:
-            with pytest.raises(DeadlineExceeded):
-                locks.next(QUIET_S)
-            announce("expired")
-            for end in nodes[0].kill, nodes[0].stop:
-                end()
-                nodes[0].start()
-                announce(end.__name__)
-                with pytest.raises(DeadlineExceeded):
-                    locks.next(QUIET_S)
+        def announce() -> None:
+            root.put("/shop/mode", value := str(next(rounds)))
+            wait_until(
+                lambda: seen(value) == list(commands), WAIT_S, lambda: f"{value}: {seen(value)}"
+            )
+            assert holders() == set(commands), value
+
+        recipes.lose_each_node(cluster, QUIET_S, announce)
+        for node in cluster.nodes:
+            cluster.restart(node.number)
+        with root.watch("/shop/locks/", prefix=True) as locks, pytest.raises(DeadlineExceeded):
+            locks.next(QUIET_S)
+        announce()
         root.change_password("ann", "new")
-        wait_until(lambda: not root.range("/a/locks/", prefix=True).kvs, WAIT_S)
+        wait_until(lambda: holders() == {"certificate"}, WAIT_S)

@@ -1,75 +1,99 @@
-"""Prometheus finds the instances of the catalog through `eureka_sd_configs` and `http_sd_configs`."""
+"""Prometheus finds the instances of the catalog through Consul's, Eureka's and the HTTP API, as the manual sets it."""
 
 from __future__ import annotations
 
+import itertools
 import json
+import re
+import ssl
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
+import yaml
 
-from coordinator_client import connect
-from tests.clients import packages
-from tests.cluster.harness import Cluster
-from tests.eureka.api import START_S, ask, poll, registration, running
+from tests.clients import packages, recipes
+from tests.cluster.from_init import FromInit, from_init
+from tests.eureka.api import START_S, poll, registration, running
+from tests.support import manual
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
+RECIPES = {
+    "consul": ("clients/consul.md", "Traefik, Prometheus and consul-template"),
+    "eureka": ("clients/eureka.md", "Connect a client"),
+    "http": ("operate/monitoring.md", "Prometheus service discovery"),
+}
+LABELS = {
+    "consul": ("__meta_consul_service", "__meta_consul_service_metadata_team"),
+    "eureka": ("__meta_eureka_app_name", "__meta_eureka_app_instance_metadata_team"),
+    "http": ("__meta_coordinator_service", "__meta_coordinator_metadata_team"),
+}
 
-def job(name: str, url: dict[str, str], service_label: str, team_label: str) -> dict[str, object]:
-    copied = {"service": service_label, "team": team_label}
+
+def job(name: str, address: str) -> dict[str, object]:
+    text = re.search(rf"{name}_sd_configs: \[(.+?)\]", manual.section(*RECIPES[name]))[1]
+    entry = yaml.safe_load(re.sub(r"10\.0\.0\.9:\d+", address, text).replace("http:", "https:"))
+    tls, scheme = map(yaml.safe_load, manual.spans(recipes.login("Prometheus")))
+    entry |= tls | (scheme if name == "consul" else {})
+    copied = zip(("service", "team"), LABELS[name], strict=True)
     return {
         "job_name": name,
-        f"{name}_sd_configs": [{**url, "refresh_interval": "1s"}],
-        "relabel_configs": [{"source_labels": [v], "target_label": k} for k, v in copied.items()],
+        f"{name}_sd_configs": [entry],
+        "relabel_configs": [{"source_labels": [v], "target_label": k} for k, v in copied],
     }
 
 
-def test_targets_follow_the_catalog(cluster: Cluster, tmp_path: Path) -> None:
+def register_orders(cluster: FromInit, port: int) -> None:
+    """Registers an instance through Eureka's API."""
+    fields = {"port": {"$": port, "@enabled": "true"}, "leaseInfo": {"durationInSecs": 900}}
+    body = registration("ORDERS", "o:1", hostName="127.0.0.1", metadata={"team": "a"}, **fields)
+    authority, *own = cluster.environment().values()
+    context = ssl.create_default_context(cafile=authority)
+    context.load_cert_chain(*own)
+    with closing(HTTPSConnection(cluster.endpoints[0], context=context)) as connection:
+        headers = {"Content-Type": "application/json"}
+        connection.request("POST", "/eureka/apps/ORDERS", json.dumps(body), headers)
+        assert connection.getresponse().status == 204
+
+
+def test_targets_follow_the_catalog(tmp_path: Path) -> None:
     program = packages.conda("prometheus=2.34.0", name="prometheus") / "prometheus"
-    address = cluster.endpoints[0]
-    jobs = [
-        job(
-            "eureka",
-            {"server": f"http://{address}/eureka"},
-            "__meta_eureka_app_name",
-            "__meta_eureka_app_instance_metadata_team",
-        ),
-        job(
-            "http",
-            {"url": f"http://{address}/api/v1/prometheus/targets"},
-            "__meta_coordinator_service",
-            "__meta_coordinator_metadata_team",
-        ),
-    ]
-    config = {"global": {"scrape_interval": "2s"}, "scrape_configs": jobs}
-    (tmp_path / "prometheus.yml").write_text(json.dumps(config))
-    web = f"127.0.0.1:{find_free_ports(1)[0]}"
-    # The instances are nodes, which have metrics.
-    first, second = (int(node.http.rpartition(":")[2]) for node in cluster.nodes[:2])
+    # The instances are Prometheus itself, which has metrics.
+    (port,) = find_free_ports(1)
+    web, teams = f"127.0.0.1:{port}", map(str, itertools.count())
     seen: set[tuple[str, ...]] = set()
 
-    def scrapes(*instances: tuple[str, str, str]) -> bool:
+    def scrapes(**services: str) -> bool:
         reply = poll(web, "/api/v1/targets")
         seen.clear()
         for target in reply.json["data"]["activeTargets"] if reply else ():
             job, service, team = map(target["labels"].get, ("job", "service", "team"))
             at = target["discoveredLabels"]["__address__"]
-            seen.add((job, target["health"], service.lower(), at, team))
-        return seen == {(job, "up", *each) for job in ("eureka", "http") for each in instances}
+            seen.add((job, target["health"], at, service.lower(), team))
+        return seen == {(job, "up", web, *each) for job in RECIPES for each in services.items()}
 
-    orders, stock = ("orders", f"127.0.0.1:{first}", "a"), ("stock", f"127.0.0.1:{second}", "b")
-    port = {"$": first, "@enabled": "true"}
-    lease = {"durationInSecs": 900}
-    body = registration(
-        "ORDERS", "o:1", hostName="127.0.0.1", port=port, metadata={"team": "a"}, leaseInfo=lease
-    )
-    assert ask(address, "POST", "/eureka/apps/ORDERS", body).status == 204
+    def progress() -> None:
+        team = next(teams)
+        with root.register("stock", "127.0.0.1", port, metadata={"team": team}, ttl=60):
+            wait_until(lambda: scrapes(orders="a", stock=team), START_S, lambda: str(seen), 0.5)
+
     with (
-        running([str(program), f"--web.listen-address={web}"], tmp_path / "log"),
-        connect(cluster.endpoints) as client,
+        from_init(tmp_path) as cluster,
+        cluster.connect() as root,
+        cluster.balancer() as address,
+        recipes.one_address(cluster, "consul") as consul,
+        root.register("hidden", "127.0.0.1", port, ttl=60),
     ):
-        with client.register("stock", "127.0.0.1", second, metadata={"team": "b"}, ttl=60):
-            wait_until(lambda: scrapes(orders, stock), START_S, lambda: str(seen), 0.5)
-        wait_until(lambda: scrapes(orders), START_S, lambda: str(seen), 0.5)
+        (grant,) = manual.spans(manual.section(*RECIPES["http"]), "--")
+        folder = cluster.add_user("prometheus", f"{grant} orders", f"{grant} stock")
+        jobs = [job(name, consul if name == "consul" else address) for name in RECIPES]
+        config = {"global": {"scrape_interval": "2s"}, "scrape_configs": jobs}
+        (folder / "prometheus.yml").write_text(json.dumps(config))
+        register_orders(cluster, port)
+        with running([str(program), f"--web.listen-address={web}"], folder / "log"):
+            recipes.lose_each_node(cluster, recipes.BALANCED_OUTAGE_S, progress)
+            wait_until(lambda: scrapes(orders="a"), START_S, lambda: str(seen), 0.5)

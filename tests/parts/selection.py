@@ -24,6 +24,11 @@ LONG = (
     "tests/faults/test_memory.py",
     "tests/faults/test_operations.py",
     "tests/simulation/test_seeds.py::test_many_seeds",
+    "tests/clients/test_redis.py::test_lettuce",
+    "tests/consul/test_service_clients.py::test_traefik",
+    "tests/etcd/test_expiring_logins.py",
+    "tests/eureka/test_prometheus.py",
+    "tests/zookeeper/test_programs.py::test_curator_follows_a_tree_registers_and_discovers",
 )
 """Tests that take up to ten minutes each. They don't fit into `.ci/run`, so only `make test-all` runs them."""
 BUILDS_ETCD = "[newest]"

@@ -104,7 +104,7 @@ BY_FOLDER = (
     Part("etcd", ("tests/etcd",), slices=12),
     Part("zookeeper", ("tests/zookeeper",), slices=12),
     Part("consul", ("tests/consul",), slices=20),
-    Part("eureka", ("tests/eureka",), slices=10),
+    Part("eureka", ("tests/eureka",), slices=7),
     Part("clients", ("tests/clients",), slices=24),
     Part("containers", ("tests/containers",), needs=("helm", "podman-tools")),
     Part("kubernetes", ("tests/kubernetes",), processes=1, needs=("kubelet-tools",)),

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
+import json
 import os
 import re
 import subprocess
@@ -12,14 +14,19 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import connect
-from tests.clients import packages
+from tests.clients import packages, recipes
+from tests.cluster.from_init import from_init
 from tests.cluster.harness import Cluster
+from tests.support import manual
 from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 from tests.zookeeper.faults import WAIT_S, Program, addresses, disturb, quick, run_disturbed
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 PROGRAMS = Path(__file__).parent / "programs"
+CURATOR_OUTAGE_S = 45
+"""This is longer than the sessions in Cache.java."""
 
 
 @pytest.fixture
@@ -27,8 +34,32 @@ def curator() -> list[str]:
     return packages.java(PROGRAMS / "curator" / "Cache.java", "curator")
 
 
-def test_curators_cache_equals_the_tree(curator, cluster):
-    changes, reconnects = map(int, run_disturbed(cluster, quick(curator)).split())
+def test_curator_follows_a_tree_registers_and_discovers(curator, tmp_path):
+    rights = manual.section("reference/rights.md", "ZooKeeper's clients")
+    to_register = [span for span in manual.spans(rights) if " " in span]
+    to_look_up = re.search(r"look up services, it needs `(.+)` for the prefix `(.+)`", rights)
+    usual = manual.grants("use ZooKeeper's protocol")
+    settings = manual.properties(recipes.login("ZooKeeper's Java client"))
+    java = quick(curator, *(f"-D{name}={value}" for name, value in settings.items()))
+    ports = itertools.count(1)
+
+    def progress():
+        port = next(ports)
+        found = {"name": "payments", "id": str(port), "address": "127.0.0.1", "port": port}
+        root.put(f"/zk/services/payments/{port}", json.dumps(found | {"serviceType": "DYNAMIC"}))
+        program.progress()
+        wait_until(lambda: [each.passing for each in root.instances("orders")] == [True], WAIT_S)
+
+    with from_init(tmp_path) as cluster, cluster.connect() as root:
+        folder = cluster.add_user("orders", *usual, *to_register, stores=True)
+        caller = cluster.add_user(
+            "caller", *usual, to_look_up.expand(r"\1 \2 --prefix"), stores=True
+        )
+        with Program([*java, addresses(cluster), str(caller / "shop.p12")], cwd=folder) as program:
+            # The caller starts while there is no instance of any service.
+            program.progress()
+            recipes.lose_each_node(cluster, CURATOR_OUTAGE_S, progress)
+            changes, reconnects = map(int, program.finish().split())
     assert changes >= 10_000 and reconnects >= 50
 
 

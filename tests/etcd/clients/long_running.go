@@ -1,11 +1,14 @@
-// Holds a lock, watches a key and prints its values. Run as `long_running HOST:PORT NAME`.
+// Holds a lock, watches a key and prints its values. Run as `long_running URL,URL,… NAME PASSWORD`.
 package main
 
 import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
+	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
@@ -17,12 +20,18 @@ func check(err error) {
 }
 
 func main() {
-	client, err := clientv3.New(clientv3.Config{Endpoints: os.Args[1:2], Username: "ann", Password: "top"})
+	files := transport.TLSInfo{TrustedCAFile: "ca.pem", CertFile: "user-shop.pem", KeyFile: "user-shop.key"}
+	tls, err := files.ClientConfig()
 	check(err)
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(15))
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: strings.Split(os.Args[1], ","), TLS: tls, Username: "ann", Password: os.Args[3],
+		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 3 * time.Second,
+	})
 	check(err)
-	check(concurrency.NewMutex(session, "/a/locks/"+os.Args[2]).Lock(context.Background()))
-	for reply := range client.Watch(context.Background(), "/a/mode", clientv3.WithRev(1)) {
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(30))
+	check(err)
+	check(concurrency.NewMutex(session, "/shop/locks/"+os.Args[2]).Lock(context.Background()))
+	for reply := range client.Watch(context.Background(), "/shop/mode", clientv3.WithRev(1)) {
 		for _, event := range reply.Events {
 			fmt.Println(string(event.Kv.Value))
 		}

@@ -7,27 +7,31 @@ import org.apache.curator.framework.*;
 import org.apache.curator.framework.recipes.cache.CuratorCache;
 import org.apache.curator.framework.state.ConnectionState;
 import org.apache.curator.retry.RetryForever;
+import org.apache.curator.x.discovery.*;
 import org.apache.zookeeper.*;
+import org.apache.zookeeper.client.ZKClientConfig;
 import org.apache.zookeeper.data.Stat;
 
 /**
  * Changes a tree while another client, which keeps losing its connection, follows it: with Curator's
- * cache, and with nothing but the events of a recursive watch. See Program in faults.py.
+ * cache, and with nothing but the events of a recursive watch.
+ * The writer also registers `orders`. The reader, whose key store is the second argument, looks up
+ * `payments`, which gets one more instance in each round. See Program in faults.py.
  */
 public class Cache {
   static final int CHANGES = 10_000, RECONNECTS = 50, WRITERS = 16;
   static final AtomicInteger changes = new AtomicInteger(), reconnects = new AtomicInteger();
   static volatile boolean inputEnded;
 
-  static CuratorFramework connect(String servers) throws Exception {
-    var client = CuratorFrameworkFactory.newClient(servers, 40_000, 40_000, new RetryForever(50));
+  static CuratorFramework connect(String servers, ZKClientConfig config) throws Exception {
+    var client = CuratorFrameworkFactory.newClient(servers, 40_000, 40_000, new RetryForever(50), config);
     client.start();
     client.blockUntilConnected();
     return client;
   }
 
   static void change(CuratorFramework client, Random random) throws Exception {
-    String path = "/tree/" + random.nextInt(10) + "/" + random.nextInt(30);
+    String path = "/shop/" + random.nextInt(10) + "/" + random.nextInt(30);
     byte[] data = ("" + random.nextLong()).getBytes();
     try {
       switch (random.nextInt(3)) {
@@ -57,16 +61,38 @@ public class Cache {
     return found;
   }
 
-  public static void main(String[] arguments) throws Exception {
-    CuratorFramework writer = connect(arguments[0]), reader = connect(arguments[0]);
-    writer.create().forPath("/tree");
+  static ServiceDiscovery<Void> discovery(CuratorFramework client) throws Exception {
+    var discovery = ServiceDiscoveryBuilder.builder(Void.class).client(client).basePath("/services").build();
+    discovery.start();
+    return discovery;
+  }
+
+  public static void main(String[] arguments) {
+    try {
+      run(arguments[0], arguments[1]);
+    } catch (Throwable error) {
+      error.printStackTrace();
+      System.exit(1);
+    }
+  }
+
+  static void run(String servers, String readersStore) throws Exception {
+    var asReader = new ZKClientConfig();
+    asReader.setProperty("zookeeper.ssl.keyStore.location", readersStore);
+    CuratorFramework writer = connect(servers, new ZKClientConfig()), reader = connect(servers, asReader);
+    ZooKeeper registered = writer.getZookeeperClient().getZooKeeper();
+    var payments = discovery(reader).serviceProviderBuilder().serviceName("payments").build();
+    payments.start();
+    discovery(writer).registerService(
+        ServiceInstance.<Void>builder().name("orders").address("127.0.0.1").port(80).build());
+    writer.create().forPath("/shop");
     ZooKeeper zooKeeper = reader.getZookeeperClient().getZooKeeper();
-    Set<String> paths = new ConcurrentSkipListSet<>(Set.of("/tree"));
-    zooKeeper.addWatch("/tree", event -> {
+    Set<String> paths = new ConcurrentSkipListSet<>(Set.of("/shop"));
+    zooKeeper.addWatch("/shop", event -> {
       if (event.getType() == Watcher.Event.EventType.NodeCreated) paths.add(event.getPath());
       if (event.getType() == Watcher.Event.EventType.NodeDeleted) paths.remove(event.getPath());
     }, AddWatchMode.PERSISTENT_RECURSIVE);
-    CuratorCache cache = CuratorCache.build(reader, "/tree");
+    CuratorCache cache = CuratorCache.build(reader, "/shop");
     cache.start();
     reader.getConnectionStateListenable().addListener((client, state) -> {
       if (state == ConnectionState.RECONNECTED) reconnects.incrementAndGet();
@@ -81,7 +107,7 @@ public class Cache {
     Callable<Void> write = () -> {
       while (!inputEnded || changes.get() < CHANGES || reconnects.get() < RECONNECTS) {
         change(writer, random);
-        if (changes.get() > CHANGES) Thread.sleep(100);
+        if (changes.get() > CHANGES) Thread.sleep(500);
       }
       return null;
     };
@@ -97,12 +123,16 @@ public class Cache {
           zooKeeper.exists("/", false, (code, path, context, stat) -> {}, null);
           System.err.println(changes + " changes, " + reconnects + " reconnects");
         }
-        Thread.sleep(300);
+        Thread.sleep(reconnects.get() < RECONNECTS ? 300 : 5_000);
       }
       return null;
     });
     var input = new BufferedReader(new InputStreamReader(System.in));
-    while (input.readLine() != null) {
+    for (int round = 0; input.readLine() != null; round++) {
+      for (int attempt = 0; payments.getAllInstances().size() != round; attempt++) {
+        if (attempt == 1_200) throw new AssertionError("round " + round + ": " + payments.getAllInstances());
+        Thread.sleep(100);
+      }
       int wanted = changes.get() + 100;
       while (changes.get() < wanted && !changing.isDone()) Thread.sleep(20);
       System.out.println("progress");
@@ -112,7 +142,7 @@ public class Cache {
     cutting.get();
 
     var tree = new TreeMap<String, String>();
-    read(writer, "/tree", tree);
+    read(writer, "/shop", tree);
     long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
     while (!content(cache).equals(tree) || !paths.equals(tree.keySet())) {
       if (System.nanoTime() > deadline) {
@@ -121,6 +151,7 @@ public class Cache {
       Thread.sleep(100);
     }
     if (reader.getZookeeperClient().getZooKeeper() != zooKeeper) throw new AssertionError("the session was lost");
+    if (writer.getZookeeperClient().getZooKeeper() != registered) throw new AssertionError("the instance was lost");
     System.out.println("ok " + changes + " " + reconnects);
     System.exit(0);
   }
