@@ -22,6 +22,7 @@ public class Orders {
                 // The only line that differs from a program for a Eureka server.
                 "eureka.client.service-url.defaultZone", "http://127.0.0.1:2379/eureka/",
                 // By default, Spring's own caches delay a change by about a minute.
+                // To fail over between several nodes, use an interval of 10 or more.
                 "eureka.client.registry-fetch-interval-seconds", "1",
                 "spring.cloud.loadbalancer.cache.enabled", "false"));
         application.run(arguments);

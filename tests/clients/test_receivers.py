@@ -7,16 +7,25 @@ import re
 import select
 import socket
 import socketserver
+import ssl
 import subprocess
 import threading
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
+from urllib.request import urlopen
 
 import pytest
 
-from coordinator_client import Put, connect
+from coordinator_client import Put
 from tests.clients.packages import java, npm
-from tests.clients.test_spring import SPRING, START_S, ask, running
-from tests.cluster.harness import Cluster
+from tests.clients.spring_programs import (
+    SPRING,
+    START_S,
+    config_recipe,
+    eureka_recipe,
+    install,
+    running,
+)
+from tests.cluster.from_init import from_init
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
@@ -35,18 +44,16 @@ process.stdin.on("end", process.exit).resume();
 
 
 @pytest.fixture
-def cluster(tmp_path, monkeypatch):
-    monkeypatch.setenv("COORDINATOR_WEBHOOK_NETWORKS", "127.0.0.0/8")
-    monkeypatch.setenv("COORDINATOR_REFRESH_NETWORKS", "127.0.0.0/8")
-    with closing(Cluster(tmp_path / "cluster")) as cluster:
-        cluster.start(1)
+def cluster(tmp_path):
+    networks = dict.fromkeys(("webhook_networks", "refresh_networks"), "127.0.0.0/8")
+    with from_init(tmp_path, **networks) as cluster:
         yield cluster
 
 
 def test_express_gets_a_backlog_a_large_revision_and_a_large_value(cluster, tmp_path):
     folder, log, (port,) = npm("express", name="express"), tmp_path / "log", find_free_ports(1)
     keys = [f"/shop/{number:04}" for number in range(1601)]
-    with connect(cluster.endpoints) as client, log.open("w") as output:
+    with cluster.connect() as client, log.open("w") as output:
         client.create_webhook(f"http://127.0.0.1:{port}/", prefix="/shop/")
         for key in keys[:600]:
             client.put(key, "v" * 300)
@@ -76,16 +83,17 @@ def mapped(outer, inner):
 
 
 @pytest.mark.parametrize("trouble", ["busy", "management port", "mapped port"])
-def test_a_spring_program_ends_up_with_the_current_settings(cluster, tmp_path, trouble):
+def test_a_spring_program_ends_up_with_the_current_settings(cluster, trouble):
     command = java(SPRING / "registered" / "Registered.java", "spring-registered")
-    node, (port, management, outer) = f"http://{cluster.endpoints[0]}", find_free_ports(3)
+    port, management, outer = find_free_ports(3)
+    folder = install(cluster, "orders", config_recipe(cluster, "orders"), eureka_recipe(cluster))
+    tls = cluster.tls()
+    context = ssl.create_default_context(cafile=tls.ca_file)
+    context.load_cert_chain(tls.cert_file, tls.key_file)
     options = [
         f"--server.address=127.0.0.{2 if trouble == 'mapped port' else 1}",
         f"--server.port={port}",
-        "--spring.application.name=orders",
-        f"--spring.config.import=configserver:{node}/spring",
         "--management.endpoints.web.exposure.include=refresh",
-        f"--eureka.client.service-url.defaultZone={node}/eureka/",
         "--eureka.client.healthcheck.enabled=true",
         "--eureka.instance.hostname=localhost",
         "--eureka.instance.ip-address=127.0.0.1",
@@ -105,27 +113,29 @@ def test_a_spring_program_ends_up_with_the_current_settings(cluster, tmp_path, t
 
     def shown():
         listed.append(any(each.healthy for each in client.instances("orders")))
-        programs = json.loads(ask(f"{node}/api/v1/config/orders/programs")[2])["programs"]
+        url = f"https://{cluster.endpoints[0]}/api/v1/config/orders/programs"
+        with urlopen(url, timeout=30, context=context) as reply:
+            programs = json.load(reply)["programs"]
         return [(each["current"], each.get("error")) for each in programs]
 
     def wait_current(number):
         wait_until(lambda: shown() == [(True, None)] and number in numbers(), 240, log.read_text)
 
-    (tmp_path / "starting").touch()
-    with connect(cluster.endpoints) as client, mapped(outer, port):
+    (folder / "starting").touch()
+    with cluster.connect() as client, mapped(outer, port):
         client.put("/config/orders/default/number", "1")
-        with running(command, tmp_path, *options) as (_, log):
+        with running(command, folder, *options) as (_, log):
             wait_until(numbers, START_S, log.read_text)
             client.put("/config/orders/default/number", "2")
-            (tmp_path / "starting").unlink()
+            (folder / "starting").unlink()
             wait_current("2")
             if trouble == "busy":
-                (tmp_path / "busy").touch()
+                (folder / "busy").touch()
             client.put("/config/orders/default/number", "3")
             if trouble == "busy":
                 wait_until(lambda: log.read_text().count("answered 503") >= 4, 60)
                 assert shown() == [(False, "status 503")]
-                (tmp_path / "busy").unlink()
+                (folder / "busy").unlink()
             wait_current("3")
             # Each refresh makes the program register again, which must not cause further refreshes.
             assert numbers() == ["1", "2", "3"]

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -22,13 +20,18 @@ from coordinator_common.configuration.placeholders import text_of
 from coordinator_common.configuration.profiles import is_condition
 from coordinator_common.configuration.yaml_text import read_yaml
 from tests.clients.packages import java, npm
-from tests.cluster.harness import Cluster
+from tests.clients.spring_programs import (
+    SPRING,
+    ask,
+    config_recipe,
+    install,
+    running,
+    until_answered,
+)
+from tests.cluster.from_init import FromInit, from_init
 from tests.support.ports import find_free_ports
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
-
-SPRING = Path(__file__).parent / "spring"
-START_S = 300
 
 DOCUMENTS = {
     "application.yaml": """
@@ -89,46 +92,6 @@ MERGED = [
 ]
 FILES = ["/orders/prod/main/web.conf", "/orders/eu/web.conf?useDefaultLabel"]
 FAILURES = ["/orders", "/orders/prod/nowhere", "/..%2Forders/prod", "/orders/prod/main/no.conf"]
-
-
-def ask(url: str, accept: str = "*/*") -> tuple[int, str, str]:
-    """Returns status, media type and body of a response."""
-    request = urllib.request.Request(url, headers={"Accept": accept})
-    try:
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            kind = answer.headers["Content-Type"].partition(";")[0]
-            return answer.status, kind, answer.read().decode()
-    except urllib.error.HTTPError as error:
-        error.close()
-        return error.code, "", ""
-
-
-def until_answered(url: str, process: subprocess.Popen[bytes], log: Path) -> str:
-    """Returns the first answer to a URL."""
-    deadline = time.monotonic() + START_S
-    while time.monotonic() < deadline and process.poll() is None:
-        try:
-            status, _, body = ask(url)
-            if status == 200:
-                return body
-        except OSError:
-            pass
-        time.sleep(0.2)
-    raise AssertionError(f"{url} does not answer:\n{log.read_text()[-3000:]}")
-
-
-@contextmanager
-def running(command: list[str], folder: Path, *options: str) -> Iterator[tuple[Any, Path]]:
-    """Runs a Java program on this machine."""
-    log = folder / "log"
-    quick = [command[0], "-Xmx256m", "-XX:TieredStopAtLevel=1", *command[1:]]
-    with log.open("wb") as output:
-        process = subprocess.Popen([*quick, *options], stdout=output, stderr=output, cwd=folder)
-    try:
-        yield process, log
-    finally:
-        process.kill()
-        process.wait()
 
 
 @pytest.fixture(scope="module")
@@ -230,63 +193,20 @@ def test_files_and_failures_are_the_same(reference: str, ours: str, path: str) -
     assert ask(ours + path) == ask(reference + path)
 
 
-def test_a_program_gets_its_configuration_and_is_refreshed(tmp_path: Path) -> None:
-    command = java(SPRING / "program" / "Program.java", "spring-program")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("COORDINATOR_REFRESH_NETWORKS", "127.0.0.0/8")
-        cluster = Cluster(tmp_path / "cluster")
-        cluster.start(1)
-    (port,) = find_free_ports(1)
-    options = (
-        "--server.address=127.0.0.1",
-        f"--server.port={port}",
-        "--spring.application.name=orders",
-        "--spring.profiles.active=prod",
-        f"--spring.config.import=configserver:http://{cluster.endpoints[0]}/spring",
-        "--management.endpoints.web.exposure.include=refresh",
-    )
-    try:
-        with connect(cluster.endpoints) as client:
-            client.put("/config/orders/default.yaml", "greeting: wrong")
-            client.put("/config/orders/prod.yaml", "greeting: hello ${who:you}")
-            with (
-                running(command, tmp_path, *options) as (process, log),
-                client.register(
-                    "orders", "127.0.0.1", port, metadata={"refresh": "/actuator/refresh"}
-                ),
-            ):
-                url = f"http://127.0.0.1:{port}/greeting"
-                assert until_answered(url, process, log) == "hello you"
-                client.put("/config/application/default.yaml", "who: world")
-                deadline = time.monotonic() + 30
-                while (greeting := ask(url)[2]) == "hello you" and time.monotonic() < deadline:
-                    time.sleep(0.1)
-                assert greeting == "hello world"
-    finally:
-        cluster.close()
-
-
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "cluster")
-    try:
-        cluster.start(3)
+def cluster(tmp_path: Path) -> Iterator[FromInit]:
+    with from_init(tmp_path) as cluster:
         yield cluster
-    finally:
-        cluster.close()
 
 
-def test_a_program_fails_over_and_drops_what_was_deleted(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_program_fails_over_and_drops_what_was_deleted(cluster: FromInit) -> None:
     command = java(SPRING / "program" / "Program.java", "spring-program")
     (port,) = find_free_ports(1)
-    uris = ",".join(f"http://{endpoint}/spring" for endpoint in cluster.endpoints)
+    folder = install(cluster, "orders", config_recipe(cluster, "orders"))
     options = (
         "--server.address=127.0.0.1",
         f"--server.port={port}",
-        "--spring.application.name=orders",
         "--spring.profiles.active=prod",
-        "--spring.config.import=configserver:",
-        f"--spring.cloud.config.uri={uris}",
         "--spring.cloud.config.label=next,main",
         "--management.endpoints.web.exposure.include=refresh",
     )
@@ -301,13 +221,13 @@ def test_a_program_fails_over_and_drops_what_was_deleted(cluster: Cluster, tmp_p
         urllib.request.urlopen(request, timeout=60).close()
         return ask(f"{url}/greeting")[2]
 
-    with connect(cluster.endpoints) as client:
+    with cluster.connect() as client:
         client.put("/config/orders/default.yaml", base + part)
         client.put("/config/orders/prod.toml", "greeting = 'document'")
         client.put("/config/orders/prod/greeting", "single value")
         client.put("/config/orders/prod@next.json", '{"greeting": "label"}')
         client.put("/config/other/default@next.yaml", "greeting: other")
-        with running(command, tmp_path, *options) as (process, log):
+        with running(command, folder, *options) as (process, log):
             assert until_answered(f"{url}/greeting", process, log) == "label"
             client.delete("/config/orders/prod@next.json")
             assert refreshed() == "single value"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 
@@ -89,8 +89,10 @@ class FromInit(Cluster):
             _make_stores(folder)
         return folder
 
-    def balancer(self, gateway: str = "client") -> AbstractContextManager[str]:
-        """Runs deploy/haproxy.cfg in front of a port of three nodes, and yields its address."""
+    def balancer(
+        self, gateway: str = "client", ports: Sequence[int] = ()
+    ) -> AbstractContextManager[str]:
+        """Runs deploy/haproxy.cfg in front of a port of three nodes, and yields its address; see `proxy`."""
         folder = self._folder / f"balancer-{gateway}"
         folder.mkdir(exist_ok=True)
         edits = {
@@ -99,7 +101,7 @@ class FromInit(Cluster):
             )
             for node in self.nodes
         }
-        return proxy("haproxy-shipped", self, folder, edits=edits)
+        return proxy("haproxy-shipped", self, folder, ports, edits)
 
 
 @contextmanager

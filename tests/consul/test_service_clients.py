@@ -1,7 +1,6 @@
 """Unmodified programs register and find services while nodes are killed."""
 
 import contextlib
-import itertools
 import json
 import shutil
 import subprocess
@@ -124,31 +123,6 @@ def test_library(cluster, client, address, program, tmp_path):
         process.stdin.close()
         assert process.wait(WAIT_S) == 0
     assert set(log.read_text().split()) == {"1"} and client.instances("order_service") == ()
-
-
-def test_spring(cluster, client, address, tmp_path):
-    java, *program = packages.java(PROGRAMS.parent / "spring" / "Orders.java", "spring-consul")
-    (port,), log, api = find_free_ports(1), tmp_path / "log", Api(address)
-    api.put("kv/config/application/greeting", b"hello")
-    consul = {"host": "127.0.0.1", "port": address.rpartition(":")[2]}
-    consul |= {"discovery.hostname": "localhost", "discovery.health-check-interval": "1s"}
-    command = [java, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", *program]
-    command += ["--server.address=127.0.0.1", f"--server.port={port}"]
-    command += ["--spring.application.name=orders", "--spring.config.import=consul:"]
-    command += [f"--spring.cloud.consul.{name}={value}" for name, value in consul.items()]
-    with running(log, *command) as process:
-        wait_logged(lambda: [i.passing for i in client.instances("orders")] == [True], log)
-        follow_changes(cluster, client, lambda web: fetch(port) == f"hello [{web}]", log)
-        numbers = itertools.count()
-
-        def refreshed():
-            # Spring's watch takes no note of a change before its first answer.
-            api.put("kv/config/application/greeting", b"changed %d" % next(numbers))
-            return fetch(port).startswith("changed")
-
-        wait_until(refreshed, WAIT_S, lambda: log.read_text()[-3000:], poll_s=2)
-        process.terminate()
-        wait_logged(lambda: client.instances("orders") == (), log)
 
 
 def test_traefik(tmp_path):

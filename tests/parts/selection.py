@@ -14,6 +14,7 @@ from tests.parts.commands import OUT_OF_TIME
 from tests.parts.table import QUICK
 
 LONG = (
+    "tests/clients/test_spring_outages.py",
     "tests/cluster/test_deployment.py::test_upgrade_set_up_replace_renew_and_restore",
     "tests/cluster/test_calls_arrive.py::test_calls_reach_what_the_model_allows[long]",
     "tests/cluster/test_pairs_of_events.py::test_pairs_of_events_follow_the_rule[all]",

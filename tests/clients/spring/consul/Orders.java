@@ -1,4 +1,4 @@
-// A program with Spring Cloud Consul's discovery and configuration; see test_service_clients.py.
+// A program with Spring Cloud Consul's discovery and configuration; see test_spring_outages.py.
 package orders;
 
 import org.springframework.boot.SpringApplication;
@@ -24,7 +24,7 @@ public class Orders {
   @GetMapping("/")
   String show() {
     var ports = discovery.getInstances("web").stream().map(each -> each.getPort()).toList();
-    return environment.getProperty("greeting") + " " + ports;
+    return environment.resolvePlaceholders("${a} ${b} ${c} ${d} ") + ports;
   }
 
   public static void main(String[] arguments) {
