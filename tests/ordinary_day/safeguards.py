@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from functools import partial
-from typing import TextIO
+from typing import BinaryIO
 
 import aiohttp
 
@@ -126,8 +127,11 @@ async def read_metrics(day: Day, node: Process, before: dict[str, float]) -> Non
     before.update(now)
 
 
-async def read_log(day: Day, process: Process, log: TextIO) -> None:
-    for line in log:
+async def read_log(day: Day, process: Process, log: BinaryIO) -> None:
+    # The process may be in the middle of a line, which is left for the next call.
+    *lines, unfinished = log.read().split(b"\n")
+    log.seek(-len(unfinished), os.SEEK_CUR)
+    for line in map(bytes.decode, lines):
         entry = json.loads(line) if line.startswith("{") else {"event": line, "level": "error"}
         message = entry["event"]
         triggers = triggers_of(message, MESSAGES)
@@ -140,6 +144,6 @@ async def watch(day: Day) -> None:
         read = partial(read_metrics, day, node, await scrape(node))
         day.every(1, f"the metrics of {node.name}", read, node.down)
     for process in day.production.processes:
-        log = day.enter_context(process.log.open())
-        log.read()
+        log = day.enter_context(process.log.open("rb"))
+        log.seek(log.read().rfind(b"\n") + 1)
         day.every(1, f"the log of {process.name}", partial(read_log, day, process, log))
