@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -55,7 +56,8 @@ class CertificateFolder:
             return Authority(pair.certificate.read_bytes(), pair.key.read_bytes())
         except FileNotFoundError as error:
             raise ConfigError(
-                f"there is no {error.filename}: create an authority with `coordinator certs ca {self.path}`"
+                f"there is no {error.filename}: create an authority with "
+                f"`coordinator certs ca {shlex.quote(str(self.path))}`"
             ) from None
         except OSError as error:
             raise ConfigError(f"can't read {error.filename}: {error.strerror}") from None

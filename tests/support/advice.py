@@ -1,0 +1,127 @@
+"""Finds the messages that name a command, and accounts for those without a case in `test_refusal_advice.py`.
+
+A message is identified by a piece of its text that no other message has.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+
+from scripts.environment import ROOT
+
+COMMAND = re.compile(r"(coordctl|(`|\b[Rr]un |\b[Uu]se )coordinator) [a-z{-]")
+REPORTS = (
+    "coordinator_common/diagnosis/",
+    "coordinator_common/habits.py",
+    "tools/recovery/plan.py",
+    "tools/recovery/advice.py",
+)
+"""The findings of `doctor`, the counterparts of other tools' commands, and plans for recovery have their own tests."""
+
+MACHINES = "cluster/test_advice_on_machines.py"
+FOLLOWED_ELSEWHERE = {
+    "no node is installed": f"{MACHINES}::test_members",
+    "has lost its data": f"{MACHINES}::test_members",
+    "is still a voter": f"{MACHINES}::test_members",
+    "is no member: run": f"{MACHINES}::test_members",
+    "is still a member": f"{MACHINES}::test_members",
+    "is for another host": f"{MACHINES}::test_members",
+    "has no systemd": f"{MACHINES}::test_no_systemd",
+    "only serves clients on its own machine": f"{MACHINES}::test_first_login",
+    "a part is written": "unit/subtrees/test_kinds.py::test_who_loses_the_role_root_writes_for_no_further_owner",
+    "start the node with --join-secret": "cluster/test_users.py::test_a_node_joins_with_its_secret",
+    "only serves clients with a certificate": "cluster/test_optional_certificates.py::"
+    "test_turning_authentication_off_opens_nothing",
+    "can only have a certificate": "cluster/test_trust.py::"
+    "test_root_is_regained_with_a_machine_or_the_key_of_the_authority",
+    "this version would accept": "unit/tools/setup/test_systemd.py::"
+    "test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change",
+}
+"""Refusals that another test provokes, and overcomes in the way that they advise."""
+
+NO_REFUSALS = (
+    # Help texts and comments in files.
+    "Sessions that the leader keeps",
+    "bypass the ACLs of znodes",
+    "While this file exists",
+    "Completes or undoes a command",
+    "Resizes a cluster",
+    "Only metrics and health",
+    # Warnings, and remarks of calls that succeed.
+    "does not name this node's address",
+    "were changed in another way",
+    "ACLs are NOT ENFORCED",
+    "the format is held until",
+    "have another address for this one",
+    "makes it a voter",
+    "users and roles (see",
+    "coordctl --context {} status",
+    "add it again, or delete its folder",
+    "Its certificate is valid until",
+    "does not name the present members",
+    "runs a version that ignores this",
+    "the target is gone",
+    "another handler for SIGTERM",
+    "keep the version of its rollout",
+    "which stops its schedule",
+    "stays switched off",
+)
+NO_REMEDIES = (
+    # The command is only mentioned.
+    "may have undone a concurrent",
+    "has no ExecStart",
+    "is changing this machine",
+    "coordctl needs",
+    "this coordctl does not know",
+    "is not a folder of",
+    "wrote for this machine",
+    # The command shows what has happened, or what to wait for.
+    "quotas can be used when",
+    "schemas can be used when",
+    "sequence counters can be written when",
+    "^and the upgrade is finalized",
+    "the switch was not confirmed",
+    "more keys may have been written",
+    "with the same paths groups them",
+    # The call asks for something that is not supported, and the message points to the nearest feature.
+    "an agent is no server",
+    "give the agent a certificate",
+    "it has no counterpart",
+    "failed members stay until",
+    "chooses voters",
+    "operator API is not supported",
+    "Only an agent serves this",
+    "is that of an authority",
+)
+"""Refusals that no run of the command which they name can lift."""
+
+
+def messages() -> Iterator[tuple[str, str]]:
+    """Yields the place and the text of each string that names a command. A text starts with `^`."""
+    for file in sorted([*ROOT.glob("coordinator/**/*.py"), *ROOT.glob("client/coord*/**/*.py")]):
+        name, source = file.relative_to(ROOT).as_posix(), file.read_text()
+        if re.search("coordctl |coordinator ", source) and not any(
+            each in name for each in ("/_sync/", "settings/core.py", *REPORTS)
+        ):
+            for line, text in strings_in(ast.parse(source)):
+                if COMMAND.search(text):
+                    yield f"{name}:{line}", f"^{text}"
+
+
+def strings_in(node: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yields all strings except docstrings and help texts. `{}` stands for a formatted value."""
+    match node:
+        case ast.Expr(ast.Constant()) | ast.keyword("help" | "epilog" | "description"):
+            pass
+        case ast.Constant(value):
+            yield node.lineno, str(value)
+        case ast.JoinedStr(parts):
+            yield (
+                node.lineno,
+                "".join(p.value if isinstance(p, ast.Constant) else "{}" for p in parts),
+            )
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from strings_in(child)
