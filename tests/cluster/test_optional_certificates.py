@@ -6,7 +6,7 @@ import socket
 import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import grpc
 import httpx
@@ -57,6 +57,17 @@ def who(connected):
             raise ConnectionError
         reply += piece
     return reply.partition(b'"user":')[2].partition(b",")[0].strip().decode()
+
+
+@pytest.mark.ci
+def test_four_letter_words_need_tls(single):
+    with connection(single, single.authority.client_context(), "zookeeper") as secure:
+        address = secure.getpeername()
+        secure.sendall(b"ruok\n")
+        assert secure.recv(99) == b"imok"
+    with socket.create_connection(address, WAIT_S) as plain, suppress(ConnectionResetError):
+        plain.sendall(b"ruok\n")
+        assert b"imok" not in plain.recv(99)
 
 
 @pytest.mark.ci
