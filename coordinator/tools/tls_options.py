@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import click
 
+from coordinator_common.reloading import as_file
 from coordinator_common.tls import Tls
 
 VARIABLES = {
@@ -16,19 +20,30 @@ VARIABLES = {
 }
 """The environment variables for each system's CA file, certificate and key. Other systems have no such variables."""
 FILES = ("cacert", "cert", "key")
+SERVER_NAMES = {"Coordinator": "COORDINATOR_SERVER_NAME", "Consul": "CONSUL_TLS_SERVER_NAME"}
+SWITCHES = {
+    "etcd": ("ETCDCTL_INSECURE_TRANSPORT", ("0", "f", "false")),
+    "Consul": ("CONSUL_HTTP_SSL", ("1", "t", "true")),
+}
+"""The variable with which each system's tools turn TLS on, and the values that do so."""
 
 Command = Callable[..., None]
+
+
+def prefix_of(system: str) -> str:
+    """Returns how the names of a system's TLS options begin."""
+    return "--" if system == "Coordinator" else f"--{system.lower()}-"
 
 
 def tls_options(system: str) -> Callable[[Command], Command]:
     """Returns a decorator that adds the TLS options for Coordinator and for the other system."""
     sides = (
-        ("Coordinator", "", "our", "Coordinator", "Coordinator's nodes"),
-        (system, f"{system.lower()}-", "their", system, f"the {system} servers"),
+        ("Coordinator", "our", "Coordinator", "Coordinator's nodes"),
+        (system, "their", system, f"the {system} servers"),
     )
 
     def add(command: Command) -> Command:
-        for name, prefix, whose, it, servers in reversed(sides):
+        for name, whose, it, servers in reversed(sides):
             helps = (
                 f"CA certificates (PEM) for verifying {servers}.",
                 f"Client certificate (PEM) for {it}.",
@@ -37,7 +52,7 @@ def tls_options(system: str) -> Callable[[Command], Command]:
             options = zip(FILES, VARIABLES.get(name, (None, None, None)), helps, strict=True)
             for file, variable, help in reversed(list(options)):
                 command = click.option(
-                    f"--{prefix}{file}",
+                    prefix_of(name) + file,
                     f"{whose}_{file}",
                     metavar="FILE",
                     envvar=variable,
@@ -52,3 +67,33 @@ def tls_of(given: Mapping[str, Any]) -> tuple[Tls, Tls]:
     """Returns the TLS files for Coordinator and for the other system, from the parameters of a command."""
     ours, theirs = (Tls(*(given[f"{w}_{file}"] for file in FILES)) for w in ("our", "their"))
     return ours, theirs
+
+
+def tls_for(system: str, addresses: str, files: Tls) -> Tls | None:
+    """Returns the TLS settings for the value of --from or --to, or None for plain connections.
+
+    Files or an https URL turn TLS on. The system's variable does so unless a URL says http. Raises click.UsageError.
+    """
+    variable, values = SWITCHES.get(system, ("", ()))
+    switched = os.environ.get(variable, "").lower() in values and "http://" not in addresses
+    if files == Tls() and "https://" not in addresses and not switched:
+        return None
+    if system == "Consul" and not files.ca_file and (folder := os.environ.get("CONSUL_CAPATH")):
+        files = replace(files, ca_file=_joined(Path(folder)))
+    name = os.environ.get(SERVER_NAMES.get(system, ""), "").strip()
+    try:
+        name.encode("idna")
+    except UnicodeError:
+        raise click.UsageError(f"{SERVER_NAMES[system]} is not a host name") from None
+    return replace(files, server_name=name or None)
+
+
+def _joined(folder: Path) -> Path:
+    """Returns a file with all CA certificates below a folder. It lasts until the command ends."""
+    try:
+        found = [each.read_bytes() for each in sorted(folder.rglob("*")) if each.is_file()]
+    except OSError as error:
+        raise click.UsageError(f"can't read CONSUL_CAPATH: {error}") from None
+    if not (content := b"\n".join(each for each in found if b"BEGIN CERTIFICATE" in each)):
+        raise click.UsageError(f"CONSUL_CAPATH: there is no certificate in PEM below {folder}")
+    return click.get_current_context().with_resource(as_file(content))

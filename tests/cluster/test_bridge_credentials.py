@@ -2,60 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import pytest
 
-from coordinator_client import Tls, connect
-from tests.cluster.harness import Cluster
 from tests.support.bridging import TIMEOUT_S, Library, bridging
-from tests.support.certificates import Authority, needs_openssl
+from tests.support.certificates import needs_openssl
 from tests.support.imports import run
+from tests.support.sources import files, guarded
 
 pytestmark = [pytest.mark.full, needs_openssl]
-
-
-@contextlib.contextmanager
-def guarded(folder: Path, password: str):
-    """Yields a node, its TLS files, a client, and a token of the user `bridge`."""
-    folder.mkdir()
-    authority = Authority(folder)
-    certificate, key = authority.issue("node", "127.0.0.1")
-    tls = Tls(authority.file, *authority.issue("stranger"))
-    variables = {
-        "TLS_CERT_FILE": certificate,
-        "TLS_KEY_FILE": key,
-        "TLS_CLIENT_CA_FILE": tls.ca_file,
-    }
-    variables |= {"CACERT": tls.ca_file, "CERT": tls.cert_file, "KEY": tls.key_file}
-    with contextlib.ExitStack() as stack:
-        with pytest.MonkeyPatch.context() as patch:
-            for name, file in variables.items():
-                patch.setenv(f"COORDINATOR_{name}", str(file))
-            cluster = stack.enter_context(contextlib.closing(Cluster(folder / "cluster")))
-            cluster.start(1)
-            cluster.wait_accounts()
-        with connect(cluster.endpoints, tls=tls) as client:
-            client.add_user("root", password)
-            client.grant_role("root", "root")
-            client.add_user("bridge", password)
-            client.add_role("bridge")
-            client.grant_role("bridge", "bridge")
-            client.grant_permission("bridge", "read-write", "/services/", prefix=True)
-            client.enable_auth()
-        client = connect(cluster.endpoints, tls=tls, user="root", password=password)
-        yield (
-            cluster.nodes[0],
-            tls,
-            stack.enter_context(client),
-            client.create_api_token("bridge").secret,
-        )
-
-
-def files(prefix: str, tls: Tls) -> list[str]:
-    named = {"cacert": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
-    return [f"--{prefix}{name}={file}" for name, file in named.items()]
 
 
 @pytest.mark.parametrize("system", ["consul", "eureka"])

@@ -282,14 +282,20 @@ PACKAGES = {
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
         "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
-        "catalog.interface tools.cluster_identity",
+        "catalog.interface tools.cluster_identity tools.connection_faults tools.consul_login",
         "click grpc kazoo msgspec coordinator_common.prefixes "
         "coordinator_common.tls coordinator_client.errors coordinator_common.printing "
         "coordinator_common.service_rules",
     ),
-    "tools.tls_options": allow("", "click coordinator_common.tls"),
+    "tools.tls_options": allow("", "click coordinator_common.tls coordinator_common.reloading"),
+    "tools.consul_login": allow("", "click"),
+    "tools.connection_faults": allow(
+        "net.naming tools.tls_options",
+        "coordinator_common.tls coordinator_common.greetings",
+    ),
     "tools.bridge": allow(
-        "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options",
+        "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options "
+        "tools.connection_faults tools.consul_login",
         "aiohttp click yarl coordinator_common.printing coordinator_common.service_rules "
         "coordinator_common.standard_streams coordinator_common.tls coordinator_client.errors",
     ),
@@ -390,7 +396,8 @@ CLIENT_CORE = {
     "session single_flight token_renewal txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
+    "coordinator_common.": "chains greetings "
+    "grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
     "dialing key_ttl names refusals service_reader service_rules sizes statuses tls validation x509",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",

@@ -7,31 +7,25 @@ connections to the node, without gRPC.
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
 import socket
 import ssl
 import time
 
 from coordinator_client._transport.sockets import host_and_port
 from coordinator_common import dialing
+from coordinator_common.greetings import (
+    AGAIN_S,
+    CERTIFICATE_ALERTS,
+    GREETING,
+    SETTINGS_TYPE,
+    speaks_tls,
+)
 from coordinator_common.tls import VARIABLES, Tls, fault_of_own_certificate
 
 __all__ = ["find_tls_fault", "ignored_variables"]
 
 TIMEOUT_S = 1.0
-AGAIN_S = 0.2
-"""The pause between two connections to a node that may be stopping."""
-GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
-"""The start of an HTTP/2 connection, without settings; a server answers with its own settings."""
-SETTINGS_TYPE = 4
-TLS_RECORDS = (21, 22)
-"""The types of the first record that a TLS server may send: alert and handshake."""
-CERTIFICATE_ALERTS = re.compile(
-    r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|DECRYPT_ERROR)"
-)
-"""With these TLS alerts, a server refuses a client's certificate, or a client without one."""
 
 
 def ignored_variables() -> str:
@@ -49,7 +43,7 @@ def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
             return (
                 f"{endpoint} requires an encrypted connection: "
                 "`ca_file` names the authority that signed its certificate"
-                if _speaks_tls(endpoint)
+                if speaks_tls(_connect(endpoint))
                 else ""
             )
         refusal = _refusal(endpoint, tls)
@@ -68,17 +62,6 @@ def _connect(endpoint: str) -> socket.socket:
     connection = dialing.connect(*host_and_port(endpoint), TIMEOUT_S)
     connection.settimeout(TIMEOUT_S)
     return connection
-
-
-def _speaks_tls(endpoint: str) -> bool:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    incoming, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(incoming, hello, server_hostname="localhost").do_handshake()
-    with _connect(endpoint) as connection:
-        connection.sendall(hello.read())
-        answer = connection.recv(2)
-    return len(answer) == 2 and answer[0] in TLS_RECORDS and answer[1] == 3
 
 
 def _speaks_plainly(endpoint: str) -> bool:

@@ -23,7 +23,9 @@ from coordinator.tools.bridge.copying import bridge
 from coordinator.tools.bridge.eureka import Eureka
 from coordinator.tools.bridge.registry import OURS, Mixed, Registry, Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
-from coordinator.tools.tls_options import Command, tls_of, tls_options
+from coordinator.tools.connection_faults import HTTP, Probe
+from coordinator.tools.consul_login import consul_headers, token_headers
+from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.printing import visible
 from coordinator_common.standard_streams import drop_output
@@ -39,6 +41,12 @@ class Access(NamedTuple):
     name: str
     servers: list[Server]
     tls: CurrentContext | None
+    probe: Probe
+
+    def diagnose(self) -> None:
+        """Names the cause for each server to which the bridge can't connect; blocks."""
+        for fault in self.probe.faults([urlsplit(each.url).netloc for each in self.servers]):
+            say(fault.text)
 
 
 def options(system: str) -> Callable[[Command], Command]:
@@ -86,9 +94,9 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
 )
 @click.option(
     "--consul-token",
-    default="",
     envvar="CONSUL_HTTP_TOKEN",
-    help="A Consul ACL token that may read all nodes, and write all services.  [default: $CONSUL_HTTP_TOKEN]",
+    help="A Consul ACL token that may read all nodes, and write all services.  [default: $CONSUL_HTTP_TOKEN, or the "
+    "content of $CONSUL_HTTP_TOKEN_FILE]",
 )
 @click.option(
     "--token",
@@ -98,7 +106,13 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
 )
 @options("Consul")
 def bridge_consul(
-    source: str, target: str, consul_token: str, token: str, name: str, ttl_s: int, **files: Any
+    source: str,
+    target: str,
+    consul_token: str | None,
+    token: str,
+    name: str,
+    ttl_s: int,
+    **files: Any,
 ) -> None:
     """Mirrors service instances between a running Consul and Coordinator, both ways, until interrupted.
 
@@ -106,20 +120,18 @@ def bridge_consul(
     store the copy of an instance.
     """
 
-    def with_token(secret: str) -> Callable[[str, str], Server]:
-        if not (secret.isascii() and secret.strip().isprintable()):
-            raise click.UsageError("a token has characters that no token has")
-
+    def with_token(headers: dict[str, str]) -> Callable[[str, str], Server]:
         def server(url: str, login: str) -> Server:
             if login:
                 raise click.UsageError("Consul's API takes a token, and no user in an address")
-            return Server(f"{url}/v1", {"X-Consul-Token": secret.strip()})
+            return Server(f"{url}/v1", headers)
 
         return server
 
     our_tls, their_tls = tls_of(files)
-    theirs = access(name, "--from", source, their_tls, with_token(consul_token))
-    run(Consul, theirs, access(OURS, "--to", target, our_tls, with_token(token)), ttl_s)
+    theirs = access(name, "Consul", source, their_tls, with_token(consul_headers(consul_token)))
+    ours = access(OURS, "Coordinator", target, our_tls, with_token(token_headers(token)))
+    run(Consul, theirs, ours, ttl_s)
 
 
 @click.command("bridge-eureka", short_help="Shares instances with a running Eureka, both ways.")
@@ -175,21 +187,22 @@ def bridge_eureka(
         return server
 
     our_tls, their_tls = tls_of(files)
-    theirs = access(name, "--from", source, their_tls, with_user(eureka_user, "EUREKA_PASSWORD"))
-    ours = access(OURS, "--to", target, our_tls, with_user(user, "COORDINATOR_PASSWORD"))
+    theirs = access(name, "Eureka", source, their_tls, with_user(eureka_user, "EUREKA_PASSWORD"))
+    ours = access(OURS, "Coordinator", target, our_tls, with_user(user, "COORDINATOR_PASSWORD"))
     run(Eureka, theirs, ours, ttl_s)
 
 
 def access(
-    name: str, option: str, text: str, tls: Tls, server: Callable[[str, str], Server]
+    name: str, system: str, text: str, tls: Tls, server: Callable[[str, str], Server]
 ) -> Access:
     """Parses the value of --from or --to into connection settings. Raises click.UsageError.
 
-    `text` holds addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or
-    if `tls` is not empty. `server` is called with each URL and the `user:password` that was split off it.
+    `text` holds addresses or URLs, separated by commas. `server` is called with each URL and the `user:password` that
+    was split off it.
     """
     given = [each.strip() for each in text.split(",")]
-    encrypted = tls != Tls() or any(each.startswith("https://") for each in given)
+    option, files = "--to" if name == OURS else "--from", tls_for(system, text, tls)
+    encrypted = files is not None
     servers = []
     for each in given:
         login, _, rest = each.removeprefix("http://").removeprefix("https://").rpartition("@")
@@ -210,7 +223,9 @@ def access(
         url = f"http{'s' * encrypted}://{address}{slash}{quote(path, safe='/%')}"
         servers.append(server(url, unquote(login)))
     try:
-        return Access(name, servers, secured(tls).context if encrypted else None)
+        return Access(
+            name, servers, secured(files).context if files else None, Probe(system, HTTP, files)
+        )
     except InvalidArgument as error:
         raise click.UsageError(f"{name}: {error}") from None
 
@@ -222,7 +237,8 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
 
     @contextlib.asynccontextmanager
     async def opened(side: Access) -> AsyncIterator[Registry]:
-        async with Servers(side.servers, side.tls) as servers:
+        server_name = side.probe.tls.server_name if side.probe.tls else None
+        async with Servers(side.servers, side.tls, server_name) as servers:
             yield kind(side.name, servers, ttl_s, real=side is theirs)
 
     async def after_crash() -> None:
@@ -241,10 +257,12 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
         async with opened(theirs) as one, opened(ours) as other:
             reloads = asyncio.create_task(reload_on_sighup(reload))
+            causes = asyncio.gather(*(asyncio.to_thread(each.diagnose) for each in (theirs, ours)))
             try:
                 return await bridge(one, other, ttl_s, say, stop)
             finally:
                 reloads.cancel()
+                await causes
 
     cleaner = Cleaner(lambda: asyncio.run(after_crash())) if kind is Eureka else None
     if cleaner is not None:

@@ -56,12 +56,14 @@ class Servers:
     with which the instance was registered.
     """
 
-    def __init__(self, servers: Sequence[Server], tls: CurrentContext | None) -> None:
+    def __init__(
+        self, servers: Sequence[Server], tls: CurrentContext | None, server_name: str | None = None
+    ) -> None:
         # aiohttp may send a request twice. That is safe: all requests are idempotent, and the bridge never assumes that
         # a failed request was not sent.
         self._session = aiohttp.ClientSession(connector=connector(each.url for each in servers))
         self._servers = servers
-        self._tls = tls
+        self._tls, self._server_name = tls, server_name
         self._current = 0
         self._unchecked: dict[str, Callable[[], Awaitable[Identity]]] = {}
         """Maps the URL of each server whose cluster is still unknown to a function that requests its identity."""
@@ -137,6 +139,9 @@ class Servers:
                 if error.status in refusals and server.url not in self._unchecked:
                     raise
                 why = str(error)
+                if error.status == 401:
+                    verb = "refuses the" if "Authorization" in server.headers else "requires a"
+                    why = f"it {verb} user and password ({why})"
             except (Mixed, aiohttp.ClientError, OSError) as error:
                 why = str(error) or type(error).__name__
             except ValueError:
@@ -158,6 +163,7 @@ class Servers:
             json=body,
             headers={"Accept": "application/json", **server.headers},
             ssl=context or await client_context(),
+            server_hostname=self._server_name,
             timeout=READ if method == "GET" else WRITE,
             allow_redirects=False,
         ) as response:

@@ -7,16 +7,19 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, NamedTuple
 
 import click
 
 from coordinator.net.naming import split_address
 from coordinator.tools.cluster_identity import SAME
+from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe, Wire
+from coordinator.tools.consul_login import consul_headers, token_headers
 from coordinator.tools.migration.report import Report
 from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
-from coordinator.tools.tls_options import Command, tls_of, tls_options
+from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.tls import Secured, Tls, secured
 
@@ -27,8 +30,7 @@ DEFAULT = "127.0.0.1:2379"
 class Side(NamedTuple):
     """The connection settings of the source or the target."""
 
-    name: str
-    """The name by which messages refer to this side."""
+    system: str
     endpoints: list[str]
     encryption: Secured | None
     files: Tls | None
@@ -36,33 +38,45 @@ class Side(NamedTuple):
     chroot: str = ""
     """The chroot path from a ZooKeeper connection string, if any."""
 
+    @property
+    def name(self) -> str:
+        """The name by which messages refer to this side."""
+        return "coordinator" if self.system == "Coordinator" else f"the {self.system}"
 
-def side(name: str, option: str, text: str, tls: Tls, *, chroots: bool = False) -> Side:
+    def diagnose(self, wire: Wire) -> None:
+        """Says why the first connection has failed. Raises StoreError if waiting would help at no endpoint."""
+        faults = Probe(self.system, wire, self.files).faults(self.endpoints)
+        if sum(each.lasting for each in faults) == len(self.endpoints):
+            raise StoreError(". ".join(each.text for each in faults))
+        for each in faults:
+            Report().status(each.text)
+
+
+def side(system: str, option: str, text: str, tls: Tls, *, chroots: bool = False) -> Side:
     """Parses the value of --from or --to. Raises click.UsageError.
 
-    `text` holds addresses or URLs, separated by commas. Connections are encrypted if one of them begins with https, or
-    if `tls` is not empty. With `chroots`, a path may follow the addresses, as in ZooKeeper's connection strings.
+    `text` holds addresses or URLs, separated by commas. With `chroots`, a path may follow the addresses, as in
+    ZooKeeper's connection strings.
     """
     found, chroot = [], ""
     if chroots and (match := re.fullmatch(r"((?:https?://|[^/]|/\s*,)++)(/.*)", text, re.DOTALL)):
         text, chroot = match[1], match[2].strip()
         if re.search(r",[^/]*:\d", chroot):
             raise click.UsageError(f"{option}: give the chroot once, after the last address")
-    encrypted = tls != Tls()
+    files = tls_for(system, text, tls)
     for each in text.split(","):
         address = each.strip().rstrip("/")
-        encrypted = encrypted or address.startswith("https://")
         address = address.removeprefix("http://").removeprefix("https://")
         try:
             split_address(address)
         except ValueError as error:
             raise click.UsageError(f"{option}: {error}") from None
         found.append(address)
+    parsed = Side(system, found, None, files, chroot)
     try:
-        encryption = secured(tls) if encrypted else None
-        return Side(name, found, encryption, tls if encrypted else None, chroot)
+        return parsed._replace(encryption=secured(files)) if files else parsed
     except InvalidArgument as error:
-        raise click.UsageError(f"{name}: {error}") from None
+        raise click.UsageError(f"{parsed.name}: {error}") from None
 
 
 def options(system: str, *own: Callable[[Command], Command]) -> Callable[[Command], Command]:
@@ -171,11 +185,10 @@ CONSUL = options(
     ),
     click.option(
         "--consul-token",
-        default="",
         envvar="CONSUL_HTTP_TOKEN",
         help="A Consul ACL token that may read all keys, nodes and services. It must also be able to read its own "
         "policies, so that the command can verify these rights. For export-consul, it also needs the right to write "
-        "keys.  [default: $CONSUL_HTTP_TOKEN]",
+        "keys.  [default: $CONSUL_HTTP_TOKEN, or the content of $CONSUL_HTTP_TOKEN_FILE]",
     ),
     click.option(
         "--token-reads-all",
@@ -291,8 +304,8 @@ def run(opener: Opener, system: str, given: dict[str, Any], *, importing: bool) 
     our_tls, their_tls = tls_of(given)
     our_option, their_option = ("--to", "--from") if importing else ("--from", "--to")
     chroots = opener is zookeeper
-    theirs = side(f"the {system}", their_option, given["theirs"], their_tls, chroots=chroots)
-    ours = side("coordinator", our_option, given["ours"], our_tls, chroots=chroots)
+    theirs = side(system, their_option, given["theirs"], their_tls, chroots=chroots)
+    ours = side("Coordinator", our_option, given["ours"], our_tls, chroots=chroots)
     wanted = Options(given["once"], given["overwrite"], given["dry_run"], given["allow_deletions"])
     report = Report()
     try:
@@ -319,8 +332,12 @@ def etcd(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> It
     from coordinator.tools.migration.etcd import Stores
     from coordinator.tools.migration.etcd_store import Store
 
-    new = Store(*ours[:3], login(given["user"], "COORDINATOR_PASSWORD"))
-    old = Store(*theirs[:3], login(given["etcd_user"], "ETCDCTL_PASSWORD"))
+    def store(side: Side, user: tuple[str, str] | None) -> Store:
+        diagnose = partial(side.diagnose, GRPC)
+        return Store(side.name, side.endpoints, side.encryption, user, diagnose)
+
+    new = store(ours, login(given["user"], "COORDINATOR_PASSWORD"))
+    old = store(theirs, login(given["etcd_user"], "ETCDCTL_PASSWORD"))
     source, target = (old, new) if importing else (new, old)
     stores = Stores(source, target, os.fsencode(given["prefix"]), importing=importing)
     with contextlib.closing(stores):
@@ -353,13 +370,15 @@ def zookeeper(
     our_auth = [("digest", ":".join(user)) if user else (IMPORT_SCHEME, "")]
     their_auth = [("digest", each) for each in given["digests"]]
     their_servers, our_servers = (
-        Servers(each.name, each.endpoints, each.files, auth).of_one_cluster(Report().warn)
+        Servers(each.name, each.endpoints, each.files, auth).of_one_cluster(
+            Report().warn, partial(each.diagnose, JUTE)
+        )
         for each, auth in ((theirs, their_auth), (ours, our_auth))
     )
     how = {"follows": not (given["once"] or given["dry_run"]), "overwrites": given["overwrite"]}
     with connected(*their_servers) as old, connected(*our_servers) as new:
         if importing:
-            trees = Trees(old, new, Restorer(new), (their_root, our_root), **how)
+            trees = Trees(old, new, Restorer(new, Report().warn), (their_root, our_root), **how)
         else:
             trees = Trees(new, old, Exporter(old), (our_root, their_root), **how)
         overlap = is_within(our_root, their_root) or is_within(their_root, our_root)
@@ -373,15 +392,16 @@ def consul(ours: Side, theirs: Side, given: dict[str, Any], importing: bool) -> 
     from coordinator.tools.migration.consul import Consuls
     from coordinator.tools.migration.consul_api import Api
 
-    def api(side: Side, secret: str) -> Api:
-        if not (secret.isascii() and secret.strip().isprintable()):
-            raise click.UsageError(f"the token for {side.name} has characters that no token has")
+    def api(side: Side, headers: dict[str, str]) -> Api:
         context = None if side.encryption is None else side.encryption.context.get()
         if context is not None:
             context.set_alpn_protocols(["http/1.1"])
-        return Api(side.name, side.endpoints, context, secret.strip())
+        name = side.files.server_name if side.files else None
+        diagnose = partial(side.diagnose, HTTP)
+        return Api(side.name, side.endpoints, context, headers, name, diagnose)
 
-    new, old = api(ours, given["token"]), api(theirs, given["consul_token"])
+    new = api(ours, token_headers(given["token"]))
+    old = api(theirs, consul_headers(given["consul_token"]))
     source, target = (old, new) if importing else (new, old)
     services, vouched = not given["keys_only"], given["vouched"]
     consuls = Consuls(source, target, given["prefix"], services=services, vouched=vouched)

@@ -6,7 +6,7 @@ import contextlib
 import http.client
 import json
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, TypedDict
 from urllib.parse import quote
 
@@ -72,10 +72,17 @@ class Api:
     """A client for the Consul API of one cluster. It tries the endpoints in order."""
 
     def __init__(
-        self, name: str, endpoints: Sequence[str], tls: ssl.SSLContext | None, token: str
+        self,
+        name: str,
+        endpoints: Sequence[str],
+        tls: ssl.SSLContext | None,
+        headers: Mapping[str, str],
+        server_name: str | None = None,
+        diagnose: Callable[[], None] = lambda: None,
     ) -> None:
-        """`name` identifies this side in messages."""
-        self.name, self._endpoints, self._tls, self._token = name, list(endpoints), tls, token
+        """`name` identifies this side in messages. `diagnose` is called if no endpoint answers at the start."""
+        self.name, self._endpoints, self._tls, self._headers = name, list(endpoints), tls, headers
+        self._server_name, self._diagnose = server_name, diagnose
         self._reached = False
         self._identities: dict[str, Identity] = {}
         """The cluster identity of each endpoint that has answered."""
@@ -85,6 +92,8 @@ class Api:
         for endpoint in self._endpoints:
             with contextlib.suppress(OSError, http.client.HTTPException):
                 self._check(endpoint)
+        if not any(map(any, self._identities.values())):
+            self._diagnose()
         return max(self._identities.values(), key=any, default=Identity())
 
     def _check(self, endpoint: str) -> None:
@@ -152,9 +161,9 @@ class Api:
             connection.sock.settimeout(timeout_s)
             if self._tls is not None:
                 connection.sock = self._tls.wrap_socket(
-                    connection.sock, server_hostname=connection.host
+                    connection.sock, server_hostname=self._server_name or connection.host
                 )
-            connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": self._token})
+            connection.request(method, f"/v1/{path}", data, self._headers)
             response = connection.getresponse()
             return response, response.read()
         finally:

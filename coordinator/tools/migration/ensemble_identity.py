@@ -71,13 +71,16 @@ class Servers(NamedTuple):
         except (OSError, struct.error):
             return None
 
-    def _open(self) -> tuple[str, Connect]:
+    def _open(self, diagnose: Callable[[], None] | None = None) -> tuple[str, Connect]:
         """Returns the first endpoint that answers, and a new session. Raises StoreError."""
         deadline = time.monotonic() + START_S
         while time.monotonic() < deadline:
             for endpoint in self.endpoints:
                 if (session := self._greet(endpoint)) is not None:
                     return endpoint, session
+            if diagnose:
+                diagnose()
+                diagnose = None
             time.sleep(RETRY_S)
         raise StoreError(f"{self.name} does not answer at {','.join(self.endpoints)}")
 
@@ -85,11 +88,12 @@ class Servers(NamedTuple):
         reply = self._greet(endpoint, session)
         return reply and reply.time_out > 0 and reply.session_id == session.session_id
 
-    def of_one_cluster(self, warn: Callable[[str], None]) -> Servers:
-        """Returns the servers that answer, after checking that they form one ensemble. Raises StoreError if not."""
-        if len(self.endpoints) == 1:
-            return self
-        first, session = self._open()
+    def of_one_cluster(self, warn: Callable[[str], None], diagnose: Callable[[], None]) -> Servers:
+        """Returns the servers that answer, after checking that they form one ensemble. Raises StoreError if not.
+
+        `diagnose` is called if no server answers the first attempt.
+        """
+        first, session = self._open(diagnose)
         usable = [first]
         for endpoint in (each for each in self.endpoints if each != first):
             resumed = self._resumes(endpoint, session)

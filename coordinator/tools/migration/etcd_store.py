@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
@@ -32,6 +32,8 @@ PAGE_KEYS = 500
 PAGE_SIZE_BYTES_MAX = 256 * 1024 * 1024
 """The maximum size of a reply. If a page exceeds it, the page is requested again with fewer keys."""
 _TEMPORARY = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
+_BROKEN = frozenset({grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL, grpc.StatusCode.CANCELLED})
+"""The codes of a stream that ends without a status, as when an etcd with TLS stops. Some refusals have them, too."""
 _BUSY = "too many requests"
 
 
@@ -59,8 +61,23 @@ class Store:
         endpoints: Sequence[str],
         encryption: Secured | None = None,
         login: tuple[str, str] | None = None,
+        diagnose: Callable[[], None] | None = None,
     ) -> None:
-        """`name` is used in messages. `encryption` is None without TLS. `login` is a user name and password."""
+        """`name` is used in messages. `encryption` is None without TLS. `login` is a user name and password.
+
+        `diagnose` is called once if a connection fails before the store's first answer.
+        """
+        self._diagnose = diagnose
+        self._options: Options = (
+            ("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),
+            # By default, gRPC's pauses grow so long that it misses a member that returns within RETRY_TIMEOUT_S.
+            ("grpc.max_reconnect_backoff_ms", 1000),
+            # A watch that gRPC itself repeats, because it began just as a member stopped, can hang for ever.
+            ("grpc.enable_retries", 0),
+        )
+        if encryption and encryption.server_name:
+            override = "grpc.ssl_target_name_override", encryption.server_name
+            self._options = (*self._options, override)
         self.name = name
         self._credentials = encryption.credentials if encryption else None
         self._targets: dict[str, tuple[str, Options]] = {}
@@ -89,8 +106,7 @@ class Store:
     def _channel(self) -> grpc.Channel:
         endpoint = self._endpoints[self._at]
         if (target := self._targets.get(endpoint)) is None:
-            options = (("grpc.max_receive_message_length", PAGE_SIZE_BYTES_MAX),)
-            target = self._targets[endpoint] = resolved(endpoint, options)
+            target = self._targets[endpoint] = resolved(endpoint, self._options)
         if target not in self._channels:
             self._channels.setdefault(target, open_channel(target[0], self._credentials, target[1]))
             if self._closed:
@@ -131,7 +147,7 @@ class Store:
                 found.setdefault(self._header().cluster_id, endpoint)
                 usable = at if usable is None else usable
             except grpc.RpcError as error:
-                if error.code() not in _TEMPORARY:
+                if not self._is_temporary(error):
                     why = explain(error.details() or error.code().name)
                     raise StoreError(f"{self.name} refuses reads at {endpoint}: {why}") from None
                 self._unchecked.add(at)
@@ -164,6 +180,11 @@ class Store:
                 deadline = deadline or time.monotonic() + RETRY_TIMEOUT_S
                 self._recover(method, error, deadline)
 
+    def _is_temporary(self, error: Any) -> bool:
+        refused = (error.details() or "").startswith(("etcdserver:", "auth:"))
+        broken = error.code() in _BROKEN and not (refused or self._closed)
+        return broken or error.code() in _TEMPORARY
+
     def _recover(self, method: str, error: Any, deadline: float) -> None:
         """Prepares another attempt at a call that has failed, or raises StoreError."""
         self._targets.clear()
@@ -174,10 +195,13 @@ class Store:
             self._token = None
         elif "space exceeded" in why or "authentication failed" in why:
             raise StoreError(f"{self.name} refuses {method}: {why}")
-        elif code not in _TEMPORARY and (_BUSY not in why or method == "Lease/LeaseGrant"):
+        elif not self._is_temporary(error) and (_BUSY not in why or method == "Lease/LeaseGrant"):
             exhausted = code is grpc.StatusCode.RESOURCE_EXHAUSTED and method == "KV/Range"
             large = exhausted or "too large" in why or "larger than" in why
             raise (TooLarge if large else Refused)(f"{self.name} refuses {method}: {why}")
+        if diagnose := self._diagnose:
+            self._diagnose = None
+            diagnose()
         if time.monotonic() > deadline:
             raise StoreError(f"{self.name} does not answer {method}: {why}")
         self._at = (self._at + 1) % len(self._endpoints)
@@ -185,6 +209,7 @@ class Store:
 
     def _check(self, header: mvcc_pb2.ResponseHeader) -> None:
         """Raises Replaced if the reply comes from another cluster than earlier ones."""
+        self._diagnose = None
         if header.cluster_id and self._cluster_id not in (0, header.cluster_id):
             raise Replaced(
                 f"{self.name} is another cluster than before: it was created again or restored, or its endpoints "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from kazoo import exceptions
@@ -45,9 +45,9 @@ class Restorer:
     lost: tuple[str, ...] = ()
     blind_spots = "zxids, sessions, and whether a znode is a container or has a TTL, which ZooKeeper does not show"
 
-    def __init__(self, target: Ensemble) -> None:
+    def __init__(self, target: Ensemble, warn: Callable[[str], None]) -> None:
         """Raises StoreError if the target does not allow imports."""
-        self._target = target
+        self._target, self._warn = target, warn
         self._limits = target.limits()
 
     def space(self) -> Space | None:
@@ -56,6 +56,11 @@ class Restorer:
 
     def plan(self, step: Step, path: str, wanted: Znode, found: Znode | None) -> bool:
         request, stat = _request(path, wanted), wanted.stat
+        for subject in (each.id.id for each in wanted.acl if each.id.scheme == "x509"):
+            self._warn(
+                f"warning: ACLs name the x509 subject {subject!r}. A client whose certificate for "
+                f"{self._target.name} has another subject loses this access: add its new subject to these ACLs"
+            )
         numbers = "version", "aversion", "ctime", "mtime"
         if lost := [name for name in numbers if getattr(request, name) != getattr(stat, name)]:
             step.loss = f"not its {' and '.join(lost)}, for which the target has no such value"

@@ -344,7 +344,7 @@ async def test_who_loses_the_role_root_writes_for_no_further_owner(here, monkeyp
         await plan.run()
     assert [*here.keys()] == ["/a"] and "applied" not in caught.value.details
     assert caught.value.message.endswith(f"coordctl undo {here.state.get(b'/a').mod_revision}`")
-    await here.ctl(*caught.value.message.split("`")[-2].split()[1:], user="root")
+    await here.ctl(*caught.value.message.split("`")[-2].split()[1:], "--token", here.token("root"))
     assert not here.keys()
 
 

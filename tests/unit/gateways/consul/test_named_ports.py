@@ -98,7 +98,7 @@ async def test_the_main_port_of_another_interface_is_the_default(consul, ports, 
 async def test_an_import_copies_ports(consul):
     await consul.put("agent/service/register", {"Name": "web", "Ports": PORTS})
     async with serving() as target:
-        sides = (Api("side", [f"127.0.0.1:{each.port}"], None, "") for each in (consul, target))
+        sides = (Api("side", [f"127.0.0.1:{each.port}"], None, {}) for each in (consul, target))
         instances, survey = Instances(*sides), Survey()
         await asyncio.to_thread(instances.plan, survey)
         await asyncio.to_thread(lambda: list(instances.write(survey.steps, trial=False)))

@@ -34,7 +34,7 @@ READ_ONLY = [make_acl("world", "anyone", read=True)]
 
 def copy(opener, ours: str, theirs: str, stop=None, importing=True, **given):
     """Returns whether the copy is complete, and the results."""
-    sides = (command.side("it", "--to", each, Tls(), chroots=True) for each in (ours, theirs))
+    sides = (command.side("server", "--to", each, Tls(), chroots=True) for each in (ours, theirs))
     given, told = DEFAULTS | given | {"once": stop is None}, Lines()
     with opener(*sides, given, importing) as systems:
         options = Options(given["once"], given["overwrite"])
@@ -135,7 +135,9 @@ async def test_a_chroot_does_not_reach_the_built_in_znodes(trees) -> None:
     await old.do("create", "/app/zookeeper/x", makepath=True)
     sides = new.address, f"{old.address}/app"
     complete, lines = await to_thread(copy, command.zookeeper, *sides, overwrite=True)
-    assert not complete and lines[0].startswith("left out znode '/zookeeper': it uses this path")
+    assert not complete and lines[0].startswith(
+        "left out znode '/zookeeper': the server uses this path"
+    )
 
 
 async def test_an_empty_top_keeps_its_protection(trees) -> None:

@@ -55,7 +55,7 @@ class Canned(Api):
     """A fake API that returns a prepared document or status for each known path, and 403 for other paths."""
 
     def __init__(self, answers) -> None:
-        super().__init__("it", [], None, "")
+        super().__init__("it", [], None, {})
         self.answers = answers
 
     def ask(self, method, path, body=None) -> Answer:
@@ -123,7 +123,7 @@ async def test_keys_that_others_write_during_the_first_copy_stay(size) -> None:
     async with serving() as one, serving() as other:
         for key in ("a", "both", "same"):
             await one.put(f"kv/{key}", value)
-        source, target = (Api("it", [f"127.0.0.1:{each.port}"], None, "") for each in (one, other))
+        source, target = (Api("it", [f"127.0.0.1:{each.port}"], None, {}) for each in (one, other))
         keys, survey = Keys(source, target, ""), Survey()
         await asyncio.to_thread(keys.plan, survey, None)
         await other.put("kv/both", b"own")

@@ -5,9 +5,10 @@ from __future__ import annotations
 from asyncio import to_thread
 from contextlib import closing
 
+import grpc
 import pytest
 
-from coordinator.gateways.etcd.pb import kv_pb2
+from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
 from coordinator.tools.migration import etcd_store
 from coordinator.tools.migration.etcd import bounds
 from coordinator.tools.migration.etcd_store import Compacted, Replaced, Store
@@ -67,3 +68,23 @@ async def test_a_store_that_was_created_again_is_refused(stores) -> None:
         store._cluster_id = 0
         with pytest.raises(Replaced, match="was at revision 6 and is at 1"):
             await to_thread(next, store.follow(*ALL, 7))
+
+
+async def test_a_watch_that_breaks_starts_again(monkeypatch) -> None:
+    monkeypatch.setattr(etcd_store, "RETRY_S", 0)
+    codes = [grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL]
+
+    async def watch(requests, context):
+        if codes:
+            await context.abort(codes.pop(), "Stream removed")
+        yield watch_pb2.WatchResponse(events=[{"kv": {"key": b"a"}}]).SerializeToString()
+
+    methods = {"Watch": grpc.stream_stream_rpc_method_handler(watch)}
+    server = grpc.aio.server(
+        handlers=[grpc.method_handlers_generic_handler("etcdserverpb.Watch", methods)]
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    with closing(Store("it", [f"127.0.0.1:{port}"])) as store:
+        assert (await to_thread(next, store.follow(*ALL, 1)))[0].kv.key == b"a"
+    await server.stop(0)

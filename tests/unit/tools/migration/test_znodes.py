@@ -23,7 +23,7 @@ def znode(data: bytes = b"", cversion: int = 0, acl=OPEN_ACL_UNSAFE) -> Znode:
 
 def restore(port: int) -> None:
     with connected("it", [f"127.0.0.1:{port}"], None, [(IMPORT_SCHEME, "")]) as target:
-        restorer = Restorer(target)
+        restorer = Restorer(target, print)
         largest = bytes(LIMIT - 20 - len("/a"))
         # ZooKeeper shows this overflowed number after 1,200,000,000 children.
         wanted = znode(largest, 2_400_000_000 - (1 << 32))

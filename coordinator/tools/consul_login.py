@@ -1,0 +1,32 @@
+"""The credentials that imports, exports and bridges send to Consul's API."""
+
+from __future__ import annotations
+
+import base64
+import os
+
+import click
+
+TOKEN_SIZE_BYTES_MAX = 64 * 1024
+
+
+def token_headers(token: str, system: str = "Coordinator") -> dict[str, str]:
+    """Returns the header that carries a token. Raises click.UsageError."""
+    if not (token.isascii() and token.strip().isprintable()):
+        raise click.UsageError(f"the token for {system} has characters that no token has")
+    return {"X-Consul-Token": token.strip()}
+
+
+def consul_headers(token: str | None) -> dict[str, str]:
+    """Returns the headers for the real Consul, with credentials from its tools' variables. Raises click.UsageError."""
+    if token is None and (file := os.environ.get("CONSUL_HTTP_TOKEN_FILE")):
+        try:
+            with open(file, encoding="latin-1") as opened:
+                token = opened.read(TOKEN_SIZE_BYTES_MAX)
+        except OSError as error:
+            raise click.UsageError(f"can't read CONSUL_HTTP_TOKEN_FILE: {error}") from None
+    headers = token_headers(token or "", "Consul")
+    if login := os.environ.get("CONSUL_HTTP_AUTH"):
+        pair = os.fsencode(login if ":" in login else f"{login}:")
+        headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
+    return headers

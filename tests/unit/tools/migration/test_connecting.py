@@ -1,0 +1,90 @@
+"""The variables of other systems' tools, and the causes of failed connections, for imports and bridges."""
+
+import contextlib
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator.tools import connection_faults
+from coordinator.tools.bridge.command import bridge_consul
+from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe
+from coordinator.tools.migration.command import export_consul, import_consul, side
+from coordinator.tools.migration.systems import StoreError
+from coordinator.tools.tls_options import tls_for
+from coordinator_common.tls import Tls
+from tests.support.ports import NOWHERE
+
+
+@contextlib.contextmanager
+def refusing():
+    """Yields the address of a web server, and the credentials that Consul's API receives there."""
+    seen = set()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            if self.path != "/":
+                seen.add((self.headers["X-Consul-Token"], self.headers["Authorization"]))
+            self.send_error(403)
+
+        def log_message(self, *_):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}", seen
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("command", [import_consul, export_consul, bridge_consul])
+@pytest.mark.parametrize("flag", [None, "", "typed"])
+def test_consuls_variables_reach_only_consul_and_yield_to_flags(tmp_path, command, flag):
+    (tmp_path / "token").write_text("stored\n")
+    with refusing() as (consul, theirs), refusing() as (node, ours):
+        variables = {"CONSUL_HTTP_TOKEN_FILE": str(tmp_path / "token"), "CONSUL_HTTP_AUTH": "a:b"}
+        variables |= {"CONSUL_HTTP_ADDR": node, "CONSUL_HTTP_SSL": "true"}
+        source, target = (f"http://{consul}", node)[:: -1 if command is export_consul else 1]
+        words = ["--from", source, "--to", target, *[f"--consul-token={flag}"] * (flag is not None)]
+        said = CliRunner().invoke(command, words, env=variables).output
+    assert "403" in said and "can't connect" not in said
+    assert theirs == {("stored" if flag is None else flag, "Basic YTpi")} and ours == {("", None)}
+
+
+@pytest.mark.parametrize(
+    "variable", ["CONSUL_HTTP_TOKEN_FILE", "CONSUL_CAPATH", "CONSUL_TLS_SERVER_NAME"]
+)
+def test_an_unusable_variable_is_named(tmp_path, variable):
+    words = ["--from", f"https://{NOWHERE}", "--to", NOWHERE]
+    done = CliRunner().invoke(import_consul, words, env={variable: str(tmp_path / "no..such")})
+    assert done.exit_code == 2 and variable in done.output
+
+
+def test_tls_variables_apply_only_to_their_system(monkeypatch):
+    monkeypatch.setenv("CONSUL_TLS_SERVER_NAME", "theirs")
+    monkeypatch.setenv("CONSUL_CAPATH", "unused")
+    monkeypatch.setenv("COORDINATOR_SERVER_NAME", "ours")
+    monkeypatch.setenv("ETCDCTL_INSECURE_TRANSPORT", "false")
+    assert tls_for("etcd", "a:1", Tls()) == Tls()
+    for system, name in ("Consul", "theirs"), ("Coordinator", "ours"):
+        assert tls_for(system, "a:1", Tls()) is None
+        assert tls_for(system, "a:1", Tls("ca")) == Tls("ca", server_name=name)
+
+
+@pytest.mark.parametrize("wire", [GRPC, JUTE])
+def test_a_wrong_port_ends_a_command_unless_another_endpoint_may_return(wire, capsys):
+    with refusing() as (web, _):
+        with pytest.raises(StoreError, match=f"does not speak {wire.name}"):
+            side("it", "--from", web, Tls()).diagnose(wire)
+        side("it", "--from", f"{web},{NOWHERE}", Tls()).diagnose(wire)
+    assert "check the address, and that the server runs" in capsys.readouterr().err
+
+
+def test_a_silent_server_is_waited_for(monkeypatch):
+    monkeypatch.setattr(connection_faults, "TIMEOUT_S", 0.1)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        (fault,) = Probe("it", HTTP, None).faults([f"127.0.0.1:{silent.getsockname()[1]}"])
+    assert "silent" in fault.text and not fault.lasting
