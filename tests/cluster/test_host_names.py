@@ -210,7 +210,7 @@ def command(cell):
 
 @in_thread
 def consul_import(cell):
-    consul_api.Api("the source", [cell.endpoint], None, "").services([])
+    consul_api.Api("the source", [cell.endpoint], None, {}).services([])
 
 
 @in_thread
