@@ -178,3 +178,22 @@ def test_programs_outlast_the_loss_of_each_node(tmp_path):
             program.process.terminate()
             program.process.wait(OUTAGE_S)
             assert not client.instances(program.name), program.last_words()
+
+
+def test_a_consul_program_that_restarts_after_a_crash_is_listed_once(tmp_path):
+    """An earlier registration under another id would stay, because the new process answers its check."""
+    command = java(spring.SPRING / "consul" / "Orders.java", "spring-consul")
+    with (
+        from_init(tmp_path) as cluster,
+        cluster.connect() as client,
+        cluster.balancer("consul", find_free_ports(2)) as balancer,
+    ):
+        folder = spring.install(cluster, "shop", spring.consul_recipe(balancer))
+        (port,) = find_free_ports(1)
+        options = ["--server.address=127.0.0.1", f"--server.port={port}"]
+        options.append("--spring.cloud.consul.discovery.ip-address=127.0.0.1")
+        for _ in range(2):
+            with spring.running(command, folder, *options) as (_, log):
+                said = log.read_text
+                wait_until(lambda said=said: "Started Orders" in said(), spring.START_S, said)
+                assert len(client.instances("shop")) == 1
