@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from coordinator.net.naming import split_address
-from coordinator.tools.tls_options import SERVER_NAMES, prefix_of
+from coordinator.tools.tls_options import SERVER_NAMES, prefix_of, variables_for_tls
 from coordinator_common.dialing import connect
 from coordinator_common.greetings import (
     AGAIN_S,
@@ -111,7 +111,9 @@ class Probe(NamedTuple):
                 return self._rejection(tls)
             with _connect(endpoint) as plain:
                 if "WRONG_VERSION_NUMBER" in str(error) or self._greet(plain) is None:
-                    return Fault("it does not speak TLS; check the port, or connect without TLS")
+                    text = "it does not speak TLS; check the port, or connect without TLS"
+                    variables = " ".join(variables_for_tls(self.system))
+                    return Fault(f"{text} (unset {variables})" if variables else text)
             return Fault("it does not complete the TLS handshake; check the port", False)
 
     def _greet(self, link: socket.socket, closed: Fault | None = None) -> Fault | None:

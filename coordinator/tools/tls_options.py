@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -10,6 +11,7 @@ from typing import Any
 
 import click
 
+from coordinator.net.naming import split_address
 from coordinator_common.reloading import as_file
 from coordinator_common.tls import Tls
 
@@ -81,11 +83,21 @@ def tls_for(system: str, addresses: str, files: Tls) -> Tls | None:
     if system == "Consul" and not files.ca_file and (folder := os.environ.get("CONSUL_CAPATH")):
         files = replace(files, ca_file=_joined(Path(folder)))
     name = os.environ.get(SERVER_NAMES.get(system, ""), "").strip()
+    with contextlib.suppress(ValueError):
+        # Consul's tools accept a port after the name, and ignore it.
+        name = split_address(name)[0]
     try:
         name.encode("idna")
     except UnicodeError:
         raise click.UsageError(f"{SERVER_NAMES[system]} is not a host name") from None
     return replace(files, server_name=name or None)
+
+
+def variables_for_tls(system: str) -> list[str]:
+    """Returns the names of the variables in this environment that turn TLS on for a system."""
+    switch, values = SWITCHES.get(system, ("", ()))
+    found = [each for each in VARIABLES.get(system, ()) if os.environ.get(each)]
+    return [*found, switch] if os.environ.get(switch, "").lower() in values else found
 
 
 def _joined(folder: Path) -> Path:

@@ -287,7 +287,9 @@ PACKAGES = {
         "coordinator_common.tls coordinator_client.errors coordinator_common.printing "
         "coordinator_common.service_rules",
     ),
-    "tools.tls_options": allow("", "click coordinator_common.tls coordinator_common.reloading"),
+    "tools.tls_options": allow(
+        "net.naming", "click coordinator_common.tls coordinator_common.reloading"
+    ),
     "tools.consul_login": allow("", "click"),
     "tools.connection_faults": allow(
         "net.naming tools.tls_options",

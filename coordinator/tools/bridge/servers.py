@@ -142,6 +142,11 @@ class Servers:
                 if error.status == 401:
                     verb = "refuses the" if "Authorization" in server.headers else "requires a"
                     why = f"it {verb} user and password ({why})"
+                elif error.status == 404:
+                    why = f"it does not serve this API; check the port and the path ({why})"
+            except aiohttp.ClientConnectorError as error:
+                # The text of aiohttp's own error shows a Python object.
+                why = str(error.__cause__ or "") or "the connection failed"
             except (Mixed, aiohttp.ClientError, OSError) as error:
                 why = str(error) or type(error).__name__
             except ValueError:

@@ -139,6 +139,8 @@ class Api:
                     raise StoreError(f"{self.name} answers {request} unlike Consul") from None
             text = content.decode(errors="replace").strip()
             why = f"status {status}: {text[:300]}"
+            if status == 404 and method == "GET" and path.startswith(("kv/", "catalog/services")):
+                why = f"it does not serve Consul's API at {endpoint}; check the port ({why})"
             busy = method == "GET" or any(word in text.lower() for word in _BUSY)
             if not (status > 501 or (status in (429, 500) and busy)):
                 raise Rejected(f"{self.name} refuses {request}: {why}", status, text)

@@ -19,7 +19,7 @@ from tests.support.ports import NOWHERE
 
 
 @contextlib.contextmanager
-def refusing():
+def refusing(status=403):
     """Yields the address of a web server, and the credentials that Consul's API receives there."""
     seen = set()
 
@@ -27,7 +27,7 @@ def refusing():
         def do_GET(self):
             if self.path != "/":
                 seen.add((self.headers["X-Consul-Token"], self.headers["Authorization"]))
-            self.send_error(403)
+            self.send_error(status)
 
         def log_message(self, *_):
             pass
@@ -88,3 +88,31 @@ def test_a_silent_server_is_waited_for(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         (fault,) = Probe("it", HTTP, None).faults([f"127.0.0.1:{silent.getsockname()[1]}"])
     assert "silent" in fault.text and not fault.lasting
+
+
+@pytest.mark.parametrize(
+    ("value", "name"), [("a.consul:8501", "a.consul"), ("[::1]:8501", "::1"), ("::1", "::1")]
+)
+def test_a_server_name_may_have_a_port_as_for_consuls_tools(monkeypatch, value, name):
+    monkeypatch.setenv("CONSUL_TLS_SERVER_NAME", value)
+    assert tls_for("Consul", "https://a:1", Tls()) == Tls(server_name=name)
+
+
+@pytest.mark.parametrize("command", [import_consul, export_consul, bridge_consul])
+def test_the_port_of_another_http_api_is_named_as_the_cause(command):
+    with refusing(404) as (one, _), refusing(404) as (other, _):
+        done = CliRunner().invoke(command, ["--from", one, "--to", other])
+    assert done.exit_code == 1 and "check the port" in done.output
+
+
+def test_a_bridge_says_plainly_that_a_server_is_down():
+    with refusing() as (node, _):
+        said = CliRunner().invoke(bridge_consul, ["--from", NOWHERE, "--to", node]).output
+    assert "can't be read" in said and "SSLContext" not in said
+
+
+def test_the_variables_that_turn_tls_on_are_named_to_users_of_a_plain_port(monkeypatch):
+    monkeypatch.setenv("CONSUL_HTTP_SSL", "true")
+    with refusing() as (consul, _):
+        (fault,) = Probe("Consul", HTTP, Tls()).faults([consul])
+    assert fault.text.endswith("connect without TLS (unset CONSUL_HTTP_SSL)")
