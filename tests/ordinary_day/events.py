@@ -22,7 +22,7 @@ from tests.cluster.registrants import HOST, SETTLE_S, cancel, context_of
 from tests.ordinary_day import batch_jobs, judge, programs
 from tests.ordinary_day.day import Day, Event
 from tests.ordinary_day.judge import NEW_LEADER, RESTART
-from tests.ordinary_day.model import TTL_S, TTL_S_MAX
+from tests.ordinary_day.model import TTL_S, UNHURRIED_TTL_S
 from tests.ordinary_day.production import NAME, Process, coordinator, replace_file
 from tests.ordinary_day.programs import WARM_UP_S, crash, deregister, register, start, stop
 from tests.support.company import EXPIRED, FUTURE, Issued, install
@@ -115,7 +115,7 @@ async def lock_holders_die_during_a_rollout(day: Day, random: Random) -> None:
 
     async def run(after_s: float) -> None:
         await asyncio.sleep(after_s)
-        life = await start(day, "scoring", ttl_s=TTL_S_MAX)
+        life = await start(day, "scoring", ttl_s=UNHURRIED_TTL_S)
         await asyncio.sleep(22)
         await stop(day, life)
 

@@ -10,7 +10,7 @@ from typing import Any
 from tests.ordinary_day.judge import NEW_LEADER, RESTART, Judge
 
 TTL_S = 10
-TTL_S_MAX = 30
+UNHURRIED_TTL_S = 30
 CALLS_WITHOUT_TURN_MAX = 60
 
 

@@ -25,14 +25,16 @@ from tests.ordinary_day.judge import (
     UNTRUSTED_CLIENT,
     WRONG_PASSWORDS,
 )
-from tests.ordinary_day.model import TTL_S, TTL_S_MAX
+from tests.ordinary_day.model import TTL_S
 from tests.ordinary_day.production import Process
 
 ENDS_WITHIN_S = TTL_S
 """How long a safeguard may still act after its trigger."""
+REQUEST_TTL_S = 60
+"""The day's longest TTL is that of the session for numbered writes, which a crashed program leaves behind."""
 SHOWS_FOR_S = {
-    'sessions_postponed{cause="overload"}': 60,
-    'sessions_postponed{cause="leader_change"}': TTL_S_MAX,
+    'sessions_postponed{cause="overload"}': REQUEST_TTL_S,
+    'sessions_postponed{cause="leader_change"}': REQUEST_TTL_S,
 }
 """These causes show only towards the end of the TTL that they have extended, up to this long afterwards."""
 BRIEF_OVERLOAD_S = 1
