@@ -569,6 +569,9 @@ class Curator(Renewing):
         return json.dumps({"address": HOST, "port": self.port, "enabled": enabled}).encode()
 
     async def _exchange(self, frame: bytes) -> bytes:
+        if self._writer.is_closing():
+            # With TLS, asyncio would raise AttributeError.
+            raise ConnectionError("the connection is closed")
         self._writer.write(frame)
         reply = await self._reader.readexactly(int.from_bytes(await self._reader.readexactly(4)))
         self.heard_at = time.monotonic()

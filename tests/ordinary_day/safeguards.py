@@ -25,7 +25,7 @@ from tests.ordinary_day.judge import (
     UNTRUSTED_CLIENT,
     WRONG_PASSWORDS,
 )
-from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.model import TTL_S, UNHURRIED_TTL_S
 from tests.ordinary_day.production import Process
 
 ENDS_WITHIN_S = TTL_S
@@ -35,6 +35,8 @@ REQUEST_TTL_S = 60
 SHOWS_FOR_S = {
     'sessions_postponed{cause="overload"}': REQUEST_TTL_S,
     'sessions_postponed{cause="leader_change"}': REQUEST_TTL_S,
+    # A new leader does not know yet which clients renew rarely, so their first keep-alive counts as a return.
+    "clients are still returning; the leader waits for the other sessions": UNHURRIED_TTL_S,
 }
 """These causes show only towards the end of the TTL that they have extended, up to this long afterwards."""
 BRIEF_OVERLOAD_S = 1
