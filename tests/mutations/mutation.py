@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import itertools
 import os
 import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from pytest import ExitCode
 
 ROOT = Path(__file__).resolve().parents[2]
-TIMEOUT_S = 240
+TIMEOUT_S = 360
+TEST_TIMEOUTS_S = (30, 240)
+"""The timeout of each test. Many mutations make a test hang, so the long one is only used if the control run fails."""
 _ages_s = itertools.count(1)
 
 
@@ -51,34 +57,59 @@ def copy_checkout(folder: Path) -> None:
     shutil.copy(ROOT / "pyproject.toml", folder)
 
 
-def run_mutated(mutation: Mutation, folder: Path) -> str | None:
-    """Runs the tests against a copy with one mutation. Returns what is wrong if they did not detect it."""
-    # Run the quick tests first, because they detect most mutations.
-    for marks in ("not ci", "ci"):
-        try:
-            result = _run_tests(mutation, folder, marks)
-        except subprocess.TimeoutExpired as expired:
-            # A test that fails by its timeout may leave threads behind, for which pytest then waits without a limit.
-            if re.search(rb"^[.sx]*F", expired.stdout or b"", re.MULTILINE):
-                return None
-            return f"{mutation.name}: its tests did not end within {TIMEOUT_S} s"
-        if result.returncode not in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED):
-            break
-    else:
-        return f"{mutation.name} survived: {mutation.tests} don't detect it; add a test"
-    # tests/conftest.py ended a test that ignored its timeout. The exit status varies, because faulthandler can crash
-    # while it prints the stack of a running thread.
-    if "Timeout (" in result.stderr:
-        return None
-    if result.returncode != ExitCode.TESTS_FAILED or not re.search(r"\d+ failed", result.stdout):
-        return (
-            f"{mutation.name}: its tests could not be run (exit status {result.returncode}):\n"
-            f"{result.stdout}{result.stderr}"
-        )
-    return None
+def run_mutated(
+    mutation: Mutation, folder: Path, timeouts_s: Sequence[float] = TEST_TIMEOUTS_S
+) -> str | None:
+    """Runs the tests against a copy with one mutation. Returns what is wrong if they did not detect it.
+
+    A failure counts only if the same test passes in a *control run*, without the mutation. That run gets half of the
+    timeout, so that a test which is merely slow can't time out in one run and pass in the other.
+    """
+    for timeout_s in timeouts_s:
+        with _applied(mutation, folder):
+            # Run the quick tests first, because they detect most mutations.
+            run = _run_tests(folder, timeout_s, "-m", "not ci", *mutation.tests.split())
+            if run.passed:
+                run = _run_tests(folder, timeout_s, "-m", "ci", *mutation.tests.split())
+        if run.passed:
+            return f"{mutation.name} survived: {mutation.tests} don't detect it; add a test"
+        if (test := run.failed_test) is None:
+            ending = f"exit status {run.status}" if run.status else f"no end in {TIMEOUT_S} s"
+            return (
+                f"{mutation.name}: its tests could not be run ({ending}):\n{run.stdout}{run.stderr}"
+            )
+        control = _control_run(folder, timeout_s / 2, test)
+        if control.status == ExitCode.OK:
+            return None
+    return f"{mutation.name}: {test} also fails without the mutation:\n{control.stdout}{control.stderr}"
 
 
-def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.CompletedProcess[str]:
+class Run(NamedTuple):
+    """The result of pytest. `status` is None if it had to be killed."""
+
+    status: int | None
+    stdout: str
+    stderr: str = ""
+
+    @property
+    def passed(self) -> bool:
+        return self.status in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED)
+
+    @property
+    def failed_test(self) -> str | None:
+        """The id of the test that failed or timed out.
+
+        The exit status doesn't tell: pytest waits for the threads that a failed test leaves behind, and
+        tests/conftest.py ends the process if a test ignores its timeout.
+        """
+        if found := re.search(r"^(tests/\S+::.+) FAILED$", self.stdout, re.MULTILINE):
+            return found[1]
+        stuck = re.search(r"^(tests/\S+::.+) (PASSED)?\Z", self.stdout, re.MULTILINE)
+        return stuck[1] if stuck and "Timeout (" in self.stderr else None
+
+
+@contextlib.contextmanager
+def _applied(mutation: Mutation, folder: Path) -> Iterator[None]:
     path = folder / mutation.file
     original = path.read_text(encoding="utf-8")
     modified_s = path.stat().st_mtime
@@ -87,26 +118,32 @@ def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.Compl
     # gets a different modification time.
     mutated_s = modified_s - next(_ages_s)
     os.utime(path, (mutated_s, mutated_s))
-    command = [sys.executable, "-m", "pytest", "-q", "-x", "--timeout=30", "--tb=line"]
-    command += ["--hypothesis-profile=mutations"]
-    command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", marks, *mutation.tests.split()]
+    try:
+        yield
+    finally:
+        path.write_text(original, encoding="utf-8")
+        os.utime(path, (modified_s, modified_s))
+
+
+def _run_tests(folder: Path, timeout_s: float, *selection: str) -> Run:
+    command = [sys.executable, "-m", "pytest", "-v", "-x", f"--timeout={timeout_s}", "--tb=line"]
+    command += ["--hypothesis-profile=mutations", "-o", "console_output_style=classic"]
+    command += ["--color=no", "-p", "no:cacheprovider", "-p", "no:xdist", *selection]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     # The virtual environment points to the repository. PYTHONPATH makes the tests, and the processes that they start,
     # import the mutated copy instead.
     environment["PYTHONPATH"] = f"{folder}{os.pathsep}{folder / 'client'}"
     try:
-        return subprocess.run(
-            command,
-            cwd=folder,
-            env=environment,
-            capture_output=True,
-            text=True,
-            timeout=TIMEOUT_S,
+        result = subprocess.run(
+            command, cwd=folder, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S
         )
-    finally:
-        path.write_text(original, encoding="utf-8")
-        os.utime(path, (modified_s, modified_s))
+    except subprocess.TimeoutExpired as expired:
+        return Run(None, (expired.stdout or b"").decode(errors="replace"))
+    return Run(result.returncode, result.stdout, result.stderr)
+
+
+_control_run = functools.cache(_run_tests)
 
 
 def of_consensus(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:

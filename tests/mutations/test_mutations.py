@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import importlib
 import signal
-import subprocess
 import zlib
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.mutations.mutation import ROOT, Mutation, copy_checkout, problem_of, run_mutated
+from tests.mutations.mutation import ROOT, Mutation, Run, copy_checkout, problem_of, run_mutated
 from tests.parts import history
 
 MUTATIONS: list[Mutation] = [
@@ -79,33 +78,38 @@ def test_a_missing_text_is_reported() -> None:
 
 
 @pytest.mark.parametrize(
-    ("output", "detected"),
-    [(None, False), (b"..", False), (b".E", False), (b"F", True), (b".. [ 50%]\n.sF", True)],
-)
-def test_a_run_that_hangs_detects_only_after_a_failure(output, detected, monkeypatch, tmp_path):
-    def hang(*_):
-        raise subprocess.TimeoutExpired("pytest", 1, output)
-
-    monkeypatch.setattr("tests.mutations.mutation._run_tests", hang)
-    assert (run_mutated(MUTATIONS[0], tmp_path) is None) == detected
-
-
-@pytest.mark.parametrize(
-    ("status", "stdout", "stderr", "detected"),
+    ("status", "ending", "stderr", "failed"),
     [
-        (1, "1 failed", "", True),
-        (1, "1 error", "", False),
-        (1, "..", "Timeout (0:00:45)!", True),
-        (-signal.SIGSEGV, "..", "Timeout (0:00:45)!", True),
-        (-signal.SIGSEGV, "..", "", False),
+        (1, "FAILED\n1 failed", "", True),
+        (1, "ERROR\n1 error", "", False),
+        (None, "FAILED", "", True),
+        (None, "", "", False),
+        (1, "", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "PASSED", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "", "", False),
     ],
 )
-def test_a_run_that_ends_detects_only_by_a_failure_or_a_timeout(
-    status, stdout, stderr, detected, monkeypatch, tmp_path
-):
-    result = subprocess.CompletedProcess("pytest", status, stdout, stderr)
-    monkeypatch.setattr("tests.mutations.mutation._run_tests", lambda *_: result)
-    assert (run_mutated(MUTATIONS[0], tmp_path) is None) == detected
+def test_only_a_failure_or_a_timeout_can_detect(status, ending, stderr, failed):
+    test = "tests/test_a.py::test_second[a case]"
+    run = Run(status, f"tests/test_a.py::test_first PASSED\n{test} {ending}", stderr)
+    assert run.failed_test == (test if failed else None)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("new", "body", "verdict"),
+    [
+        ("WAIT_S = 0 ", "time.sleep(1.5)", "survived"),
+        ("WAIT_S = 0 ", "assert False", "also fails without the mutation"),
+        ("WAIT_S = 3600", "time.sleep(WAIT_S)", None),
+    ],
+    ids=["slow test", "broken test", "real hang"],
+)
+def test_a_failure_counts_only_if_the_mutation_causes_it(checkout, tmp_path, new, body, verdict):
+    file = f"tests/{tmp_path.name}.py"
+    (checkout / file).write_text(f"import time\nWAIT_S = 0\ndef test_it():\n    {body}\n")
+    found = run_mutated(Mutation("it", file, "WAIT_S = 0", new, file), checkout, (1, 20))
+    assert found is None if verdict is None else verdict in found
 
 
 @pytest.mark.full
@@ -127,7 +131,7 @@ def test_tests_that_can_not_run_are_reported(checkout: Path) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 def test_a_mutation_is_detected(mutation: Mutation, checkout: Path) -> None:
     if (problem := problem_of(mutation) or run_mutated(mutation, checkout)) is not None:
         pytest.fail(problem, pytrace=False)
