@@ -34,7 +34,7 @@ class FromInit(Cluster):
         super().__init__(folder / "cluster", self._spawn)
         self._folder, self._settings = folder, settings
         self.admin = folder / "setup" / "admin"
-        hosts = [f"n{number}.example.test" for number in range(1, nodes + 1)]
+        hosts = [f"127.0.1.{number}" for number in range(1, nodes + 1)]
         aliases = "--alias=127.0.0.1", "--alias=localhost"
         _run(coordinator, "init", f"--dir={self.admin.parent}", *aliases, *hosts)
         self._probe = Probe(self.tls())
