@@ -115,7 +115,7 @@ class Catalog:
             ) from None
 
     def require(self, service: str) -> None:
-        """Raises RequestError, which names the missing right, unless `shows` is true for the service."""
+        """Does nothing here. A user's catalog raises RequestError if that user may not discover the service."""
 
     def shows(self, service: str) -> bool:
         """Returns whether this catalog shows a service. If `service` is EVERY, returns whether it shows all services.

@@ -664,7 +664,7 @@ class FlagApi:
             if kept.value != value:
                 await _checked(call, name, definitions.document_of(definitions.read(kept.value)))
         except Fault as fault:
-            # The fault names a variant of the stored definition.
+            # The fault's text may name a variant of the stored definition, so only a user who may read it gets that.
             hidden = "it is switched off: keep its variants, or switch it on first"
             why = fault if _readable(call, kv.key) else hidden
             raise jobs.invalid_flag(Fault(f"flag {name}: {why}")) from None

@@ -21,9 +21,9 @@ from coordinator.state.results import Outcome
 
 SIZE_BYTES_MAX = 1 << 20
 SESSIONS_MAX = 256
-"""The sessions of an account beyond a limit on space or on the rate of writes."""
+"""How many sessions an account may open although a limit on space or on the rate of writes is reached."""
 EXTRA_SESSIONS_MAX = 16
-"""The sessions of an account beyond a limit on the number of sessions."""
+"""How many sessions an account may open although a limit on the number of sessions is reached."""
 WRITES_PER_S = 1_000
 OPEN_WRITES_MAX = 16
 UNCERTAIN_S = 30.0
