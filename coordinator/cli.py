@@ -19,7 +19,7 @@ from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
 from coordinator.version import BUILD
-from coordinator_common.habits import KnowsHabits
+from coordinator_common.command_hints import GroupWithHints
 from coordinator_common.printing import visible
 from coordinator_common.quick_imports import quick_imports
 from coordinator_common.standard_streams import drop_output, open_missing
@@ -65,7 +65,7 @@ COMMANDS = {
 """Commands that are imported when they are used, because most of them take long to import."""
 
 
-class Program(KnowsHabits):
+class Program(GroupWithHints):
     """The command group. It prints errors as one line, and exits with the matching code."""
 
     def __call__(self, args: Sequence[str] | None = None, *more: Any, **options: Any) -> Any:

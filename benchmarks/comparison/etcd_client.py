@@ -14,7 +14,7 @@ from benchmarks.comparison.clients import Background, Seen
 from benchmarks.comparison.security import PLAIN, Credentials
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2, maintenance_pb2, mvcc_pb2, watch_pb2
-from coordinator_common.tls import secured
+from coordinator_common.certificates.tls import secured
 
 KEEP_ALIVES_PER_TTL = 3
 STAND_S_MAX = 60.0

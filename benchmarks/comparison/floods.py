@@ -22,11 +22,11 @@ import dns.message
 from benchmarks.comparison.zookeeper_client import GET_DATA
 from coordinator_client._transport.tls_engine import TlsEngine
 from coordinator_client.pb import common_pb2, kv_pb2, watch_pb2
+from coordinator_common.certificates.tls import Tls
 from coordinator_common.http2 import frames
 from coordinator_common.http2.errors import ErrorCode
 from coordinator_common.http2.header_compression import encode_block
 from coordinator_common.http2.messages import PREFIX_BYTES, message_prefix
-from coordinator_common.tls import Tls
 
 # This module needs epoll. Type checkers for other systems skip the rest.
 assert sys.platform == "linux"

@@ -33,7 +33,7 @@ from coordinator_client import aio
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client._transport.link_async import Link
-from coordinator_common.tls import Tls, secured
+from coordinator_common.certificates.tls import Tls, secured
 
 TTL_S = 10
 CONNECT_S = 20.0

@@ -14,7 +14,7 @@ from coordinator.gateways.etcd.pb import auth_pb2 as pb
 from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
 from coordinator.tools.localcluster.certificates import DAYS, FOLDER
 from coordinator.tools.localcluster.layout import HOST
-from coordinator_common.tls import Tls, secured
+from coordinator_common.certificates.tls import Tls, secured
 
 SECURE_HELP = "use TLS for clients and peers, client certificates, and a user who is not root"
 ROOT, USER = "root", "app"

@@ -31,7 +31,7 @@ from coordinator_client._transport.credentials import (
     USER_VARIABLE,
     StoredTokens,
 )
-from coordinator_common.service_rules import portable_service
+from coordinator_common.services.service_rules import portable_service
 
 ACCESS = click.Choice([access.value for access in Access])
 

@@ -14,12 +14,13 @@ from coordctl.accounts import report
 from coordctl.options import EXIT_FAILED, options, print_error, shared_options
 from coordctl.survey import examined_members
 from coordinator_client import Client, KeyValue, errors
-from coordinator_common import revoked, validation
-from coordinator_common.chains import Authorities
+from coordinator_common import validation
+from coordinator_common.certificates import revoked
+from coordinator_common.certificates.chains import Authorities
+from coordinator_common.certificates.revoked import Identity, is_among
+from coordinator_common.certificates.x509 import parse_pem
 from coordinator_common.diagnosis.authorities import TRUSTING, files_of, reports_trust
 from coordinator_common.diagnosis.facts import ExaminedMember, Vitals
-from coordinator_common.revoked import Identity, is_among
-from coordinator_common.x509 import parse_pem
 
 FILE_SIZE_BYTES_MAX = 1024 * 1024
 NAME_LENGTH_MAX = 64

@@ -13,8 +13,8 @@ from click.shell_completion import add_completion_class
 from coordctl.completion import Bash
 from coordctl.options import ErrorExits, prefer_own, shared_options
 from coordinator_client._version import __version__
+from coordinator_common.command_hints import GroupWithHints
 from coordinator_common.commit import with_commit
-from coordinator_common.habits import KnowsHabits
 
 TASKS = {
     "Keys": {
@@ -118,7 +118,7 @@ class _Commands(UserDict[str, Any]):
         return self.data[name]
 
 
-class _ByTask(KnowsHabits, ErrorExits):
+class _ByTask(GroupWithHints, ErrorExits):
     """A command group whose help lists the commands under the headings in `TASKS`."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -25,6 +25,7 @@ from coordinator_client._transport.credentials import (
     USER_VARIABLE,
     has_password,
 )
+from coordinator_common.certificates.tls import NOT_CONNECTED, VARIABLES
 from coordinator_common.contexts import (
     CONTEXT_VARIABLE,
     ENDPOINTS_DEFAULT,
@@ -37,7 +38,6 @@ from coordinator_common.names import NAMES, UNANSWERED, UNRESOLVED
 from coordinator_common.printing import visible
 from coordinator_common.schemes import without_schemes
 from coordinator_common.standard_streams import drop_output
-from coordinator_common.tls import NOT_CONNECTED, VARIABLES
 
 TIMEOUT_S_DEFAULT = 5.0
 

@@ -46,9 +46,9 @@ from coordinator_client._services.instances import ROOT, service_prefix, unliste
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client.pb import dead_services_pb2 as pb
 from coordinator_common import validation
-from coordinator_common.runs import FINAL_DRAIN
-from coordinator_common.service_reader import parse_object
-from coordinator_common.service_rules import (
+from coordinator_common.services.reregistration import FINAL_DRAIN
+from coordinator_common.services.service_reader import parse_object
+from coordinator_common.services.service_rules import (
     DEFINITIONS,
     SERVICE_PATTERN,
     WEIGHT_DEFAULT,

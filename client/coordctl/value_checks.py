@@ -11,10 +11,8 @@ import msgspec
 
 from coordctl import output
 from coordinator_client import Client, errors
-from coordinator_common import quota_keys, service_reader
-from coordinator_common import service_rules as rules
+from coordinator_common import quota_keys
 from coordinator_common import webhook_keys as webhooks
-from coordinator_common.check_definitions import parse_check
 from coordinator_common.configuration import review
 from coordinator_common.configuration.keys import place_of
 from coordinator_common.configuration.rollouts import NEXT, read_next
@@ -22,6 +20,9 @@ from coordinator_common.files.json_text import read_json
 from coordinator_common.flags import table
 from coordinator_common.flags.evaluation import new_definition
 from coordinator_common.flags.faults import Fault
+from coordinator_common.services import service_reader
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.check_definitions import parse_check
 from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import Kind, kind_of
 

@@ -14,8 +14,8 @@ from coordctl import arguments
 from coordctl.options import options, shared_options, warn
 from coordinator_client._model.calls import parse_urls
 from coordinator_client.errors import InvalidArgument
-from coordinator_common.service_rules import label_fault
-from coordinator_common.tls import Tls, secured
+from coordinator_common.certificates.tls import Tls, secured
+from coordinator_common.services.service_rules import label_fault
 from coordinator_common.xds import (
     ID_WITH_ADDRESS_LIST,
     ID_WITH_FALLBACK,

@@ -1,6 +1,6 @@
 """Keeps the module paths of earlier releases working: an import of an old path returns the moved module.
 
-For example, importing `coordinator_client.tls` returns `coordinator_common.tls`.
+For example, importing `coordinator_client.tls` returns `coordinator_common.certificates.tls`.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ MOVED = {
     "printing": "coordinator_common.printing",
     "queue_items": "._recipes.queue_items",
     "quick_imports": "coordinator_common.quick_imports",
-    "service_rules": "coordinator_common.service_rules",
+    "service_rules": "coordinator_common.services.service_rules",
     "service_settings": "._services.service_settings",
     "service_table": "._services.service_table",
     "snapshots": "._model.snapshots",
     "standard_streams": "coordinator_common.standard_streams",
     "stored_views": "._services.stored_views",
-    "tls": "coordinator_common.tls",
+    "tls": "coordinator_common.certificates.tls",
     "tls_probe": "._transport.tls_probe",
     "topic_messages": "._recipes.topic_messages",
     "transport": "._transport",

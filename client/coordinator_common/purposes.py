@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from coordinator_client.errors import InvalidArgument
-from coordinator_common import service_rules as services
 from coordinator_common import validation
+from coordinator_common.services import service_rules as services
 
 READ, WRITE, READ_WRITE = "read", "write", "read-write"
 NAME_LENGTH_MAX = 200

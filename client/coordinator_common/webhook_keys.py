@@ -7,7 +7,7 @@ from typing import Annotated
 
 import msgspec
 
-from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator_common.services.check_definitions import HttpTarget, InvalidCheck, parse_check
 from coordinator_common.subtrees.kinds import WEBHOOKS
 
 DEFINITIONS = WEBHOOKS + b"definitions/"

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from coordinator.access.connection_watches import ConnectionWatches
 from coordinator.access.identity import Identifier
 from coordinator.access.logins import Logins
-from coordinator.access.opened import Opened
 from coordinator.access.user_catalog import UserCatalog, UserCatalogs
 from coordinator.access.user_node import UserNode
 from coordinator.access.user_services import Translate, UserServices
@@ -55,7 +55,7 @@ class AccessControl:
         logouts.on_change = self.streams.check_users
         node.on_accounts_change(logouts.accounts_changed)
 
-    def node_of(self, user: str, opened: Opened | None = None) -> UserNode:
+    def node_of(self, user: str, opened: ConnectionWatches | None = None) -> UserNode:
         """Returns a wrapper of the node that enforces a user's rights. `user` is empty for anonymous callers."""
         return UserNode(
             self._node, user, self.audit.record, login_required=self._login_required, opened=opened

@@ -25,7 +25,7 @@ from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.facts import ForeignKeys
-from coordinator_common.service_rules import SERVICE_PATTERN
+from coordinator_common.services.service_rules import SERVICE_PATTERN
 
 
 def keys_of(service: str) -> Selector:

@@ -30,8 +30,8 @@ from coordinator.access.changes import (
     describe_member_change,
 )
 from coordinator.access.channels import hidden_from, need_of, need_of_pattern, visible
+from coordinator.access.connection_watches import ConnectionWatches, user_changed
 from coordinator.access.examination import fullest, without_details
-from coordinator.access.opened import Opened, user_changed
 from coordinator.access.replacements import steps_of
 from coordinator.access.user_quotas import UserQuotas
 from coordinator.audit.entries import HIDDEN, Event, host_of
@@ -97,9 +97,9 @@ from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, Re
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import bounds
 from coordinator.state.znodes.reads import Znodes
+from coordinator_common.certificates.revoked import ROOT as REVOKED
 from coordinator_common.diagnosis.facts import Examination
 from coordinator_common.flags.table import PREFIX as FLAGS
-from coordinator_common.revoked import ROOT as REVOKED
 
 ValueT = TypeVar("ValueT")
 
@@ -205,7 +205,7 @@ class UserNode:
         record: Record = lambda event: None,
         *,
         login_required: bool = False,
-        opened: Opened | None = None,
+        opened: ConnectionWatches | None = None,
     ) -> None:
         """`user` is empty for an anonymous caller. `record` writes to the audit log.
 

@@ -28,9 +28,9 @@ from coordinator.net.naming import is_loopback
 from coordinator.server import logs
 from coordinator.signals import run_service
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.certificates.tls import CurrentContext, Tls
 from coordinator_common.schemes import without_schemes
-from coordinator_common.service_rules import id_fault
-from coordinator_common.tls import CurrentContext, Tls
+from coordinator_common.services.service_rules import id_fault
 
 DNS_PORT = 53
 

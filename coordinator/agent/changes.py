@@ -19,7 +19,7 @@ from coordinator.gateways.consul.documents import decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.declared_checks import reported
 from coordinator.gateways.consul.services.requests import AgentService, Check, CheckUpdate
-from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX, RESULTS
 
 
 class Changes:

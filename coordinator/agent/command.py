@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from coordinator.agent.known_settings import flags
-from coordinator_common.habits import for_flag
+from coordinator_common.command_hints import for_flag
 from coordinator_common.quick_imports import quick_imports
 
 _UNUSED = ("colorama", "cryptography", "greenlet", "rich")

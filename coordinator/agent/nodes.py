@@ -31,8 +31,8 @@ from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.once import send_once
 from coordinator.plugins.interface import STALE
+from coordinator_common.certificates.tls import CurrentContext, Tls
 from coordinator_common.refusals import Kind, kind_of
-from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
 """The secret of Consul's anonymous token. The agent sends it for callers without a token.

@@ -15,9 +15,9 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, requests
 from coordinator.gateways.consul.services.replies import is_reserved
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import Check, InvalidCheck, parse_check
-from coordinator_common.runs import program_of
-from coordinator_common.service_rules import CHECKS_MAX, id_fault
+from coordinator_common.services.check_definitions import Check, InvalidCheck, parse_check
+from coordinator_common.services.reregistration import program_of
+from coordinator_common.services.service_rules import CHECKS_MAX, id_fault
 
 HOST = ""
 """The service id that stands for the host itself."""

@@ -20,7 +20,7 @@ from coordinator.agent.rights import Rights
 from coordinator.catalog.instances import InstanceState
 from coordinator.gateways.consul.calls import reply, wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.figures import Figure, metrics_reply
+from coordinator.gateways.consul.metrics import Metric, metrics_reply
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.agent import STATUSES, as_wanted, description
 from coordinator.gateways.consul.services.filters import Filter
@@ -28,7 +28,7 @@ from coordinator.gateways.consul.services.host_protocol import READ
 from coordinator.gateways.consul.services.records import OwnCheck, TaggedAddress
 from coordinator.gateways.consul.services.requests import Weights
 from coordinator.work.process import resident_bytes
-from coordinator_common.service_rules import RESULTS
+from coordinator_common.services.service_rules import RESULTS
 
 
 class Views:
@@ -64,7 +64,7 @@ class Views:
         await self._rights.require_viewer(token_of(request))
         host = self._host
         checks = Counter(running.result.status for running in host.checks.running.values())
-        figures: list[Figure] = [
+        figures: list[Metric] = [
             ("process_cpu_seconds_total", {}, time.process_time()),
             ("process_resident_memory_bytes", {}, resident_bytes()),
             ("coordinator_agent_connected", {}, int(host.sync.connected)),

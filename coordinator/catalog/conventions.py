@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from coordinator.catalog.instances import Instance
-from coordinator_common.service_rules import WEIGHT_MAX, is_label
+from coordinator_common.services.service_rules import WEIGHT_MAX, is_label
 
 HTTPS = "https"
 """The name under which an instance lists its HTTPS port. That port may have the same number as the main port."""

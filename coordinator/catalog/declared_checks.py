@@ -8,8 +8,8 @@ from typing import Any
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.health import ALIAS, TTL
 from coordinator.settings.core import Limits
-from coordinator_common import service_rules as rules
-from coordinator_common.check_definitions import InvalidCheck, parse_check
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.check_definitions import InvalidCheck, parse_check
 
 Fits = Callable[[object], bool]
 

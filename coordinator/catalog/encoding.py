@@ -19,9 +19,9 @@ from coordinator.catalog.instances import (
     parse_state,
 )
 from coordinator.errors import invalid
-from coordinator_common import runs
-from coordinator_common import service_rules as rules
-from coordinator_common.runs import is_successor as is_successor
+from coordinator_common.services import reregistration
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.reregistration import is_successor as is_successor
 
 
 class FieldError(Exception):
@@ -75,14 +75,14 @@ def encode_state(
     (self-preservation, `guard.py`). A guarded instance is never stored as healthy: if `status` is healthy, `critical`
     is stored, and `status` only takes effect when the program registers again without having restarted.
 
-    `by_program` marks the state as written by the program, not by an operator; see `runs.BY_PROGRAM`.
+    `by_program` marks the state as written by the program, not by an operator; see `reregistration.BY_PROGRAM`.
     """
     fields: dict[str, object] = {"state": status}
     fields |= {"note": note} if note else {}
     fields |= {"guarded": True} if guarded else {}
-    fields |= {runs.BY_PROGRAM: True} if by_program else {}
+    fields |= {reregistration.BY_PROGRAM: True} if by_program else {}
     if guarded and status in rules.HEALTHY:
-        fields |= {"state": "critical", runs.RESUMES: status}
+        fields |= {"state": "critical", reregistration.RESUMES: status}
     if status not in rules.STATUSES:
         raise FieldError("state", f"{status!r} is no state")
     if len(note) > rules.NOTE_SIZE_MAX:
@@ -91,15 +91,19 @@ def encode_state(
 
 
 def state_kept(
-    found: bytes | None, own: bytes, run: runs.Memory | None = None, *, uncertain: bool = False
+    found: bytes | None,
+    own: bytes,
+    run: reregistration.Memory | None = None,
+    *,
+    uncertain: bool = False,
 ) -> bytes:
     """Returns the value to write to the state key when a program registers its instance again.
 
-    The instance keeps its earlier state if `runs.state_kept` finds one, either in `found`, the present value of the
-    key, or in `run`, the history of the program's registrations. Otherwise, the result is `own`, the value that the
-    registration asks for. `uncertain` means that the program may have restarted.
+    The instance keeps its earlier state if `reregistration.state_kept` finds one, either in `found`, the present value
+    of the key, or in `run`, the history of the program's registrations. Otherwise, the result is `own`, the value that
+    the registration asks for. `uncertain` means that the program may have restarted.
     """
-    if (state := runs.state_kept(found, run, uncertain=uncertain)) is None:
+    if (state := reregistration.state_kept(found, run, uncertain=uncertain)) is None:
         return own
     if found is not None and state == parse_state(found):
         return found

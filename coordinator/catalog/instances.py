@@ -5,8 +5,8 @@
     /services/<service>/settings              settings of the whole service (service_settings.py)
     /services/<service>/checks/<id>/<check>   the result of a health check that the definition declares (health.py)
 
-`coordinator_common.service_reader` parses the values for both the client library and the server. This module adds the
-fields that only the server needs. No function in this module raises an exception.
+`coordinator_common.services.service_reader` parses the values for both the client library and the server. This module
+adds the fields that only the server needs. No function in this module raises an exception.
 
 An *interface* is an API through which instances are registered: Coordinator's own, or a compatible one such as
 Consul's. The *portable* form of a service name or an id is its normalised spelling in keys, such as `my-app` for the
@@ -25,23 +25,23 @@ from typing import Any
 import msgspec
 
 from coordinator.state.model import KeyValue
-from coordinator_common import service_rules as rules
-from coordinator_common.service_reader import InstanceState as InstanceState
-from coordinator_common.service_reader import parse_object as parse_object
-from coordinator_common.service_reader import parse_state as parse_state
-from coordinator_common.service_reader import read_definition
-from coordinator_common.service_rules import CHECKS as CHECKS
-from coordinator_common.service_rules import DEFINITIONS as DEFINITIONS
-from coordinator_common.service_rules import HEALTHY as HEALTHY
-from coordinator_common.service_rules import NODES as NODES
-from coordinator_common.service_rules import PROTOCOL as PROTOCOL
-from coordinator_common.service_rules import SETTINGS as SETTINGS
-from coordinator_common.service_rules import STATES as STATES
-from coordinator_common.service_rules import STATUSES as STATUSES
-from coordinator_common.service_rules import portable_id as portable_id
-from coordinator_common.service_rules import portable_service as portable_service
-from coordinator_common.service_rules import split_check_key as split_check_key
-from coordinator_common.service_rules import split_key as split_key
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.service_reader import InstanceState as InstanceState
+from coordinator_common.services.service_reader import parse_object as parse_object
+from coordinator_common.services.service_reader import parse_state as parse_state
+from coordinator_common.services.service_reader import read_definition
+from coordinator_common.services.service_rules import CHECKS as CHECKS
+from coordinator_common.services.service_rules import DEFINITIONS as DEFINITIONS
+from coordinator_common.services.service_rules import HEALTHY as HEALTHY
+from coordinator_common.services.service_rules import NODES as NODES
+from coordinator_common.services.service_rules import PROTOCOL as PROTOCOL
+from coordinator_common.services.service_rules import SETTINGS as SETTINGS
+from coordinator_common.services.service_rules import STATES as STATES
+from coordinator_common.services.service_rules import STATUSES as STATUSES
+from coordinator_common.services.service_rules import portable_id as portable_id
+from coordinator_common.services.service_rules import portable_service as portable_service
+from coordinator_common.services.service_rules import split_check_key as split_check_key
+from coordinator_common.services.service_rules import split_key as split_key
 
 ROOT = rules.ROOT.encode()
 ROOT_END = b"/services0"

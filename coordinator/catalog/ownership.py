@@ -25,7 +25,7 @@ from coordinator.state.commands import Op, Selector
 from coordinator.state.model import DELETED, SYSTEM, Access, KeyValue
 from coordinator.state.results import Failure
 from coordinator.state.view import prefix_end, with_prefix
-from coordinator_common import service_rules as rules
+from coordinator_common.services import service_rules as rules
 
 _MACHINES = rules.MACHINES.encode()
 _RECORDS, _RECORDS_END = ROOT + f"{NODES}/".encode(), ROOT + f"{NODES}0".encode()

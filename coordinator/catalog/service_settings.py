@@ -6,7 +6,7 @@ import msgspec
 
 from coordinator.catalog.instances import PASSING, Instance, parse_fields
 from coordinator.state.model import KeyValue
-from coordinator_common.service_reader import parse_object, read_proxies
+from coordinator_common.services.service_reader import parse_object, read_proxies
 
 
 class ServiceSettings(msgspec.Struct, frozen=True, gc=False):

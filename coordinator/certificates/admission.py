@@ -21,8 +21,14 @@ from coordinator.certificates.contents import Contents
 from coordinator.certificates.revocation import Revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
-from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of, fault_of_link
-from coordinator_common.x509 import Certificate, parse
+from coordinator_common.certificates.chains import (
+    LENGTH_MAX,
+    Authorities,
+    Chain,
+    fault_of,
+    fault_of_link,
+)
+from coordinator_common.certificates.x509 import Certificate, parse
 
 UNKNOWN = "the authority of its resumed session is not known"
 CACHED_BYTES_MAX = 4_096

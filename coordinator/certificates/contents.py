@@ -13,9 +13,9 @@ from pathlib import Path
 from coordinator.certificates.revocation import Revocations, parse_revocations
 from coordinator.certificates.validity import is_signed_by
 from coordinator.errors import ConfigError
-from coordinator_common.chains import Authorities
-from coordinator_common.reloading import Certificates
-from coordinator_common.x509 import Certificate, Purpose, first_value, parse_pem
+from coordinator_common.certificates.chains import Authorities
+from coordinator_common.certificates.reloading import Certificates
+from coordinator_common.certificates.x509 import Certificate, Purpose, first_value, parse_pem
 
 SIGNATURES_CACHED_MAX = 256
 

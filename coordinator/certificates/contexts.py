@@ -10,9 +10,9 @@ from pathlib import Path
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.mistakes import explain_authorities, explain_pair
 from coordinator.errors import ConfigError
-from coordinator_common.chains import trust
-from coordinator_common.reloading import as_file
-from coordinator_common.x509 import Certificate
+from coordinator_common.certificates.chains import trust
+from coordinator_common.certificates.reloading import as_file
+from coordinator_common.certificates.x509 import Certificate
 
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 _TRUSTED_FOR_CLIENTS = bytes.fromhex("300c300a06082b06010505070302")

@@ -26,9 +26,9 @@ from coordinator.certificates.validity import (
     validity_of_chain,
 )
 from coordinator.errors import ConfigError
-from coordinator_common.chains import spell_time
-from coordinator_common.reloading import Reloads, readable_authorities
-from coordinator_common.x509 import Purpose
+from coordinator_common.certificates.chains import spell_time
+from coordinator_common.certificates.reloading import Reloads, readable_authorities
+from coordinator_common.certificates.x509 import Purpose
 
 T = TypeVar("T")
 

@@ -14,7 +14,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from coordinator.errors import ConfigError
-from coordinator_common.x509 import Certificate, Name, first_value, parse_name, parse_pem
+from coordinator_common.certificates.x509 import (
+    Certificate,
+    Name,
+    first_value,
+    parse_name,
+    parse_pem,
+)
 
 if TYPE_CHECKING:
     from cryptography import x509

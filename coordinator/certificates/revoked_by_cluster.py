@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from coordinator.errors import ConfigError
+from coordinator_common.certificates.revoked import is_among, is_revocable_issuer
+from coordinator_common.certificates.x509 import Certificate
 from coordinator_common.files import private
-from coordinator_common.revoked import is_among, is_revocable_issuer
-from coordinator_common.x509 import Certificate
 
 CERTIFICATES_CACHED_MAX = 4_096
 FILE = "revoked.json"

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from coordinator_common.chains import Authorities, Chain, as_sent
-from coordinator_common.revoked import is_revocable_issuer
-from coordinator_common.x509 import Certificate, parse, parse_name
+from coordinator_common.certificates.chains import Authorities, Chain, as_sent
+from coordinator_common.certificates.revoked import is_revocable_issuer
+from coordinator_common.certificates.x509 import Certificate, parse, parse_name
 
 if TYPE_CHECKING:
     from cryptography import x509

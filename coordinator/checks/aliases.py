@@ -11,7 +11,7 @@ from coordinator.checks.http_probe import Warned
 from coordinator.checks.scheduled_check import ScheduledCheck
 from coordinator.node.interface import State
 from coordinator.state.commands import Range
-from coordinator_common.check_definitions import Alias
+from coordinator_common.services.check_definitions import Alias
 
 
 class Aliases:

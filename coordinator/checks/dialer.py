@@ -8,8 +8,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Undecided, Unreachable
-from coordinator_common.check_definitions import LOOPBACK_HOSTS, Target
 from coordinator_common.dialing import NEXT_ADDRESS_S
+from coordinator_common.services.check_definitions import LOOPBACK_HOSTS, Target
 
 ATTEMPTS_MAX = 2
 """How many addresses are tried at the same time. Each attempt takes a file descriptor."""

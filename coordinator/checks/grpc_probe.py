@@ -13,8 +13,8 @@ from grpc_health.v1 import health_pb2
 
 from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import EXHAUSTED, Address
-from coordinator_common.check_definitions import GrpcTarget
 from coordinator_common.grpc_channel import open_channel
+from coordinator_common.services.check_definitions import GrpcTarget
 
 METHOD = "/grpc.health.v1.Health/Check"
 RESPONSE_BYTES_MAX = 64 * 1024

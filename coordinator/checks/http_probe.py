@@ -18,8 +18,8 @@ from coordinator.checks.dialer import Dialer, certified_name
 from coordinator.checks.response_head import HEAD_BYTES_MAX, TolerantHandler
 from coordinator.net.outbound.resolver import Address, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_common.check_definitions import LOOPBACK_HOSTS, HttpTarget
-from coordinator_common.service_rules import ADDRESS_PATTERN
+from coordinator_common.services.check_definitions import LOOPBACK_HOSTS, HttpTarget
+from coordinator_common.services.service_rules import ADDRESS_PATTERN
 
 USER_AGENT = "coordinator-check"
 REDIRECTS = (301, 302, 303, 307, 308)

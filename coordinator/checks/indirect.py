@@ -17,8 +17,8 @@ from coordinator.checks.scheduling import ConcurrencyLimit, SharedRate
 from coordinator.checks.startup import PROBE_INTERVAL_S
 from coordinator.node.interface import Node
 from coordinator.node.messages import ProbeQuestion, ProbeReport
-from coordinator_common.check_definitions import Check
-from coordinator_common.service_rules import HEALTHY
+from coordinator_common.services.check_definitions import Check
+from coordinator_common.services.service_rules import HEALTHY
 
 SEARCHES_PER_S = 4.0
 """The sustained rate of searches. A *search* asks one other member whether it reaches an unhealthy target.

@@ -16,7 +16,7 @@ from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.http_probe import BadAnswer, HttpProbe
 from coordinator.net.outbound.resolver import Address, Outside, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_common.check_definitions import (
+from coordinator_common.services.check_definitions import (
     LOOPBACK_HOSTS,
     Check,
     GrpcTarget,

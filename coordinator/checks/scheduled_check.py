@@ -12,8 +12,8 @@ from coordinator.catalog.instances import Instance, InstanceState
 from coordinator.checks.startup import StartupProbes
 from coordinator.checks.verdicts import NotePace, ResultCounter
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import Alias, Check, InvalidCheck, parse_check
-from coordinator_common.runs import program_of
+from coordinator_common.services.check_definitions import Alias, Check, InvalidCheck, parse_check
+from coordinator_common.services.reregistration import program_of
 
 RECHECK_S = 10.0
 """The interval for a check with an invalid definition. Each run only makes sure that its failure is stored."""

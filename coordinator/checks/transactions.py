@@ -12,7 +12,7 @@ from coordinator.catalog.instances import CHECKS, DEFINITIONS, ROOT, STATES, Ins
 from coordinator.node.serving.slots import slot_key
 from coordinator.state.commands import Compare, DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import Cause
-from coordinator_common.service_rules import NOTE_SIZE_MAX
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX
 
 
 def _key(instance: Instance, kind: str) -> bytes:

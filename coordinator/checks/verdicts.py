@@ -11,8 +11,8 @@ from typing import Self
 from coordinator.catalog.instances import InstanceState
 from coordinator.checks.http_probe import Warned
 from coordinator.checks.startup import StartupProbes
-from coordinator_common.check_definitions import Check
-from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
+from coordinator_common.services.check_definitions import Check
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX, RESULTS
 
 NOTE_PAUSE_S_MIN = 10.0
 NOTE_PAUSE_S_MAX = 300.0

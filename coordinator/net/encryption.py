@@ -19,7 +19,7 @@ from coordinator.certificates.files import Renewable
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import Validity
 from coordinator.limit_log import address_of, report_refused_handshake
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates.x509 import parse_pem
 
 if TYPE_CHECKING:
     import grpc

@@ -30,7 +30,7 @@ from coordinator_common.mixed_clusters import mixed_clusters
 
 # Only a node that joins needs grpcio, which takes 9 MiB. So the functions for joining import it themselves.
 if TYPE_CHECKING:
-    from coordinator_common.tls import Secured
+    from coordinator_common.certificates.tls import Secured
 
 ASK_TIMEOUT_S = 5.0
 STATUS_TIMEOUT_S = 2.0
@@ -213,7 +213,7 @@ def _authorities(settings: Settings) -> str:
 
 def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
-    from coordinator_common.tls import Tls, secured
+    from coordinator_common.certificates.tls import Tls, secured
 
     if not settings.tls_cert_file:
         return None
@@ -255,7 +255,7 @@ async def _ask(
     """
     import grpc.aio
 
-    from coordinator_common.tls import explain
+    from coordinator_common.certificates.tls import explain
 
     async with await open_resolved_async(
         address, encrypted.credentials if encrypted else None

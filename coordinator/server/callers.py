@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from coordinator.access.connection_watches import ConnectionWatches
 from coordinator.access.control import AccessControl
-from coordinator.access.opened import Opened
 from coordinator.access.tokens import hash_of_secret
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
@@ -64,7 +64,7 @@ class Client:
         self.known = False
         self.accepts_stale = False
         """Whether the client of an HTTP request has asked for stale data."""
-        self._opened = Opened()
+        self._opened = ConnectionWatches()
         self._opened_as = ""
         """The user name that the client had when it was last identified."""
 

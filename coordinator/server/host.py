@@ -23,7 +23,7 @@ from coordinator.net.rpc import Call, Service
 from coordinator.plugins.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.server.callers import NamedUser
 from coordinator.server.clone_hold import CloneHold
-from coordinator.server.confirming import Confirming
+from coordinator.server.linearizable_reads import LinearizableReads
 from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
 from coordinator.server.sites import HttpServer, HttpSite
 from coordinator.server.tasks import Run, Supervisor
@@ -135,7 +135,7 @@ class NodeHost:
     ) -> None:
         def serve(caller: Caller) -> asyncio.Protocol:
             protocol = accept(caller)
-            return protocol if own_reads or last_state else Confirming(protocol, self.node)
+            return protocol if own_reads or last_state else LinearizableReads(protocol, self.node)
 
         where, tls = self._address(address)
         most, freshness = self._limit(limit), self.node.freshness

@@ -20,7 +20,7 @@ from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.commands import Put, Range, Write
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_common.revoked import ID, REVOCATIONS_MAX, ROOT
+from coordinator_common.certificates.revoked import ID, REVOCATIONS_MAX, ROOT
 
 NOTE_BYTES_MAX = 256
 RETRY_S = 1.0

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from coordinator.net.naming import split_address
 from coordinator.tools.tls_options import SERVER_NAMES, prefix_of, variables_for_tls
+from coordinator_common.certificates.tls import Tls, fault_of_own_certificate, secured
 from coordinator_common.dialing import connect
 from coordinator_common.greetings import (
     AGAIN_S,
@@ -24,7 +25,6 @@ from coordinator_common.greetings import (
     GREETING,
     speaks_tls,
 )
-from coordinator_common.tls import Tls, fault_of_own_certificate, secured
 
 TIMEOUT_S = 3.0
 NAME_MISMATCHES = (62, 64)

@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from coordinator.net.naming import split_address
-from coordinator_common.reloading import as_file
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.reloading import as_file
+from coordinator_common.certificates.tls import Tls
 
 VARIABLES = {
     "Coordinator": ("COORDINATOR_CACERT", "COORDINATOR_CERT", "COORDINATOR_KEY"),

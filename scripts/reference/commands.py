@@ -9,7 +9,7 @@ import click
 
 from coordctl.commands import root
 from coordinator.cli import main
-from coordinator_common.habits import TABLE
+from coordinator_common.command_hints import TABLE
 from scripts.reference.markdown import inline, listing, paragraphs, table
 from scripts.reference.settings import SETTINGS
 

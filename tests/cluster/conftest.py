@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.tools.localcluster.cluster import Spawn
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import Cluster
 
 LOG_LINES_SHOWN = 60
@@ -29,7 +29,7 @@ def shared_cluster(
 
 
 def run_cluster(
-    path: Path, request: pytest.FixtureRequest, spawn: Spawn = nursery.spawn
+    path: Path, request: pytest.FixtureRequest, spawn: Spawn = fork_server.spawn
 ) -> Iterator[Cluster]:
     """Yields a cluster of three nodes, and prints their logs if a test fails. `spawn` starts a node."""
     cluster = Cluster(path, spawn)

@@ -18,7 +18,7 @@ from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.probe import Probe
 from coordinator_client import Client, Tls, connect
 from tests.clients.packages import need
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import Cluster
 from tests.cluster.proxies import proxy
 from tests.support import manual
@@ -49,7 +49,7 @@ class FromInit(Cluster):
         with pytest.MonkeyPatch.context() as patch:
             for name, value in self._settings.items():
                 patch.setenv(f"COORDINATOR_{name.upper()}", str(value))
-            return nursery.start(arguments, node.log)
+            return fork_server.start(arguments, node.log)
 
     def environment(self, user: str = "root") -> dict[str, str]:
         """Returns the variables with which `coordctl` and the library act as a user."""

@@ -11,7 +11,7 @@ from coordinator.tools.localcluster.layout import Node
 from coordinator.tools.localcluster.probe import Probe
 from coordinator_client import Tls, connect, errors
 from coordinator_client.pb import cluster_pb2
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.support.ports import find_base_port
 from tests.support.waiting import wait_until
 
@@ -22,7 +22,7 @@ class Cluster:
     All methods block; coroutines can call them with `asyncio.to_thread`. They are thread-safe.
     """
 
-    def __init__(self, path: Path, spawn: Spawn = nursery.spawn) -> None:
+    def __init__(self, path: Path, spawn: Spawn = fork_server.spawn) -> None:
         """`spawn` is the function that starts a node."""
         self.path = path
         self._cluster = LocalCluster(path, spawn)

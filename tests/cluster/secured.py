@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import Client, Tls, connect
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority
 
@@ -41,7 +41,7 @@ class Secured(Cluster):
             for name, value in (settings | self.settings).items():
                 if value is not None:
                     patch.setenv(f"COORDINATOR_{name.upper()}", str(value))
-            return nursery.spawn(node, nodes, launch)
+            return fork_server.spawn(node, nodes, launch)
 
     def connect(self, *shown: Path, node: int = 0, **login: str) -> Client:
         """Returns a client of one node, or of all. `shown` is its certificate and key, if it has any."""

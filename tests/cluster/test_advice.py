@@ -23,7 +23,7 @@ from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.cluster_setting import member_data
 from coordinator.tools.recovery.force_flag import force_once
 from coordinator_client import connect
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.disasters import LAST, Disaster, Interruption, Rollback
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
@@ -146,7 +146,7 @@ class Nodes:
                 *["--force-new-cluster"] * (Path(folder) == self.leftover),
             ]
             log = self._disaster.root / f"{name}.log"
-            self._processes.append((*nursery.start(arguments, log), ""))
+            self._processes.append((*fork_server.start(arguments, log), ""))
             self._endpoints.append(self._addresses[name])
 
     def wait(self) -> None:

@@ -6,9 +6,9 @@ import shlex
 
 import pytest
 
-from tests.cluster.desk import Operator
 from tests.cluster.machines import network
 from tests.cluster.servers import CURRENT, server
+from tests.cluster.simulated_operator import Operator
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 

@@ -21,10 +21,10 @@ import pytest
 from coordinator import __version__
 from coordinator.state.model import VERSION
 from scripts.environment import ROOT
-from tests.cluster.desk import WAIT_S, Operator, Writer
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import network
 from tests.cluster.servers import CURRENT, EARLIER, server
+from tests.cluster.simulated_operator import WAIT_S, Operator, Writer
 from tests.faults import releases
 
 BACKUPS = "/var/backups/coordinator"

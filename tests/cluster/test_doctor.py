@@ -17,7 +17,7 @@ from coordctl.commands import root
 from coordinator.tools.certs import authority as signing
 from coordinator.tools.localcluster import launch
 from coordinator_client import connect
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.ports import NOWHERE, find_free_ports
@@ -124,7 +124,7 @@ def test_certificates_that_expire_or_lack_the_advertised_host(tmp_path: Path) ->
         f"--tls-cert-file={certificate}",
         f"--tls-key-file={key}",
     ]
-    node = nursery.start(arguments, tmp_path / "log")
+    node = fork_server.start(arguments, tmp_path / "log")
     try:
         options = ["--endpoints", f"127.0.0.1:{client_port}", "--cacert", authority.file]
         named = [*options, "--server-name", "n1.test"]

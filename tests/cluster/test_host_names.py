@@ -40,7 +40,7 @@ from coordinator.tools.migration import consul_api, ensemble, etcd_store
 from coordinator_client import aio
 from coordinator_client.pb.cluster_pb2 import StatusRequest
 from coordinator_common import names
-from coordinator_common.check_definitions import parse_check
+from coordinator_common.services.check_definitions import parse_check
 from coordinator_common.webhook_keys import parse_url
 from tests.support.name_servers import NameServers, ran_in_namespace
 from tests.unit.consensus.sockets import End, make_settings

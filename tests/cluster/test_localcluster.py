@@ -22,7 +22,7 @@ from coordinator.tools.localcluster.command import cluster
 from coordinator.tools.localcluster.layout import PORTS
 from coordinator_client import Tls, connect
 from scripts.environment import ROOT
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import wait_until
 from tests.support.ports import find_base_port
 
@@ -54,7 +54,7 @@ def run(
 
     Nodes are forked, which is faster; `run_program` and `foreground` start them as users do.
     """
-    monkeypatch.setattr(LocalCluster.__init__, "__defaults__", (nursery.spawn,))
+    monkeypatch.setattr(LocalCluster.__init__, "__defaults__", (fork_server.spawn,))
 
     def run_verb(*arguments: str, code: int = 0, at: Path = folder) -> Done:
         capsys.readouterr()

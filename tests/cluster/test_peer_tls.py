@@ -15,7 +15,7 @@ import pytest
 
 from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client import CoordinatorError, Tls, connect
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster, wait_until
 from tests.support.certificates import Authority, MemberFiles, needs_openssl
@@ -40,7 +40,7 @@ class Fleet:
         with pytest.MonkeyPatch.context() as patch:
             for name, value in self.settings[node.name].items():
                 patch.setenv(f"COORDINATOR_{name.upper()}", str(value))
-            return nursery.spawn(node, nodes, launch)
+            return fork_server.spawn(node, nodes, launch)
 
     def wait_log(self, i: int, text: str, begin: int = 0) -> None:
         """Waits for a text in the log of node `i`, after the first `begin` characters."""

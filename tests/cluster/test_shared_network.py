@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.tools.localcluster import launch
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import Machine, network
 from tests.faults.client_program import client_program
@@ -60,7 +60,7 @@ class Node:
             f"--client-address={self.host}:2379",
             f"--peer-address={self.host}:2380",
         ]
-        self._process = nursery.start(
+        self._process = fork_server.start(
             ["serve", *arguments, *given, *options], self._log, self._machine.namespace
         )
 

@@ -18,8 +18,8 @@ from coordinator.settings.core import Settings
 from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.new_cluster import restore_as
 from coordinator_client import CoordinatorError, Tls, connect
-from coordinator_common.revoked import identify_pem
-from tests.cluster import nursery
+from coordinator_common.certificates.revoked import identify_pem
+from tests.cluster import fork_server
 from tests.cluster.harness import wait_until
 from tests.cluster.test_peer_tls import NUMBERS, Fleet, running, writing
 from tests.faults import releases
@@ -54,7 +54,7 @@ class Site(Fleet):
     def spawn(self, node, nodes, how):
         with pytest.MonkeyPatch.context() as patch:
             if self.earlier is not None and node.name == "n3":
-                patch.setattr(nursery, "spawn", launch.spawn)
+                patch.setattr(fork_server, "spawn", launch.spawn)
                 patch.chdir(self.earlier)
                 for name, value in releases.environment(self.earlier).items():
                     patch.setenv(name, value)

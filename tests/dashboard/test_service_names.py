@@ -15,7 +15,7 @@ from rich.cells import cell_len
 
 from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_common.service_rules import portable_service
+from coordinator_common.services.service_rules import portable_service
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(300), pytest.mark.xdist_group("dashboard")]

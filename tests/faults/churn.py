@@ -18,7 +18,7 @@ from kazoo.client import KazooClient
 
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2
 from coordinator_client import Client, Tls, connect, errors
-from coordinator_common.tls import secured
+from coordinator_common.certificates.tls import secured
 from tests.clients.xds import wire
 from tests.cluster.interfaces import EUREKA
 from tests.etcd.remote import Remote, Watching

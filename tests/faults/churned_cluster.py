@@ -22,7 +22,7 @@ import pytest
 
 from benchmarks.comparison.usage import resident_mib
 from coordinator.tools.localcluster import certificates, launch
-from coordinator_common.tls import VARIABLES
+from coordinator_common.certificates.tls import VARIABLES
 from tests.cluster.harness import Cluster
 from tests.consul.processes import Processes
 from tests.faults import census, lasting_client

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.desk import Operator
 from tests.cluster.machines import network
 from tests.cluster.servers import CURRENT, OTHER, server
+from tests.cluster.simulated_operator import Operator
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(2700)]
 

@@ -27,8 +27,8 @@ from coordinator.state.model import KeyValue
 from coordinator_client import KeyValue as ClientKeyValue
 from coordinator_client._services import service_settings, stored_views
 from coordinator_client._services.service_table import ServiceTable
-from coordinator_common.check_definitions import InvalidCheck, parse_check
-from coordinator_common.service_rules import PROXIES_MAX
+from coordinator_common.services.check_definitions import InvalidCheck, parse_check
+from coordinator_common.services.service_rules import PROXIES_MAX
 from tests.fuzz.target import Target, pack, unpack
 from tests.unit.gateways.dns.stage import CLIENT, Stock, make_responder, query
 from tests.unit.gateways.etcd.test_registries import KRATOS, MICRO

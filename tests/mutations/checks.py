@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.mutations.mutation import Mutation
 from tests.mutations.services import of_services
 
-READER = "client/coordinator_common/service_reader.py"
+READER = "client/coordinator_common/services/service_reader.py"
 HEALTH = "tests/unit/catalog/test_health.py"
 
 MUTATIONS: list[Mutation] = [

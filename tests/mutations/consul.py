@@ -187,7 +187,7 @@ MUTATIONS = [
     of(
         "forged-rules-are-not-shown",
         "gateways/consul/acl/policies",
-        "rules if true else CHANGED",
+        "rules if text_matches else CHANGED",
         "rules",
         "policies rules_that_differ_from_the_permissions_are_not_shown",
     ),

@@ -21,7 +21,7 @@ from click.testing import CliRunner
 from coordctl.commands import root
 from coordinator.tools.localcluster import launch
 from coordinator_client import Tls, aio
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.cluster.registrants import HOST, SETTLE_S, Etcd, context_of, insist
 from tests.ordinary_day.name_server import SlowNameServer
 from tests.support.ports import find_free_ports
@@ -109,7 +109,7 @@ class Process:
 
     async def start(self) -> None:
         self.pid, self._identity = await asyncio.to_thread(
-            nursery.start, self.arguments, self.log, socket_user=self.socket_user
+            fork_server.start, self.arguments, self.log, socket_user=self.socket_user
         )
         url = f"http://{self.gateways.get('http', self.gateways['consul'])}/readyz"
 

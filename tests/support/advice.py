@@ -14,7 +14,7 @@ from scripts.environment import ROOT
 COMMAND = re.compile(r"(coordctl|(`|\b[Rr]un |\b[Uu]se )coordinator) [a-z{-]")
 REPORTS = (
     "coordinator_common/diagnosis/",
-    "coordinator_common/habits.py",
+    "coordinator_common/command_hints.py",
     "tools/recovery/plan.py",
     "tools/recovery/advice.py",
 )

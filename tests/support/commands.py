@@ -27,7 +27,7 @@ from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_common.quick_imports import quick_imports
 from scripts.environment import ROOT
-from tests.cluster import nursery
+from tests.cluster import fork_server
 from tests.support.exits import end_of, run_and_end
 
 FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -173,7 +173,7 @@ def spawn(node: Node, nodes: Sequence[Node], how: Launch) -> tuple[int, str]:
         # Close the inherited descriptors, in particular the command's lock on the cluster's folder.
         os.closerange(3, 1024)
         # The node must not run the rest of the command that starts it, nor its `finally` clauses.
-        nursery.become_node(launch.serve_arguments(node, nodes, how), {}, str(node.log))
+        fork_server.become_node(launch.serve_arguments(node, nodes, how), {}, str(node.log))
     return pid, launch.identity(pid)
 
 

@@ -33,7 +33,7 @@ NODE = (
 
 GATEWAY = (
     "errors thresholds settings.core net.dead_peers net.naming net.rpc plugins.interface http_framework "
-    "net.http.statuses access.stale_refusals access.opened access.user_node access.user_catalog work "
+    "net.http.statuses access.stale_refusals access.connection_watches access.user_node access.user_catalog work "
     f"access.flag_switches catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
@@ -68,7 +68,8 @@ PACKAGES = {
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
         "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions coordinator_common.key_ttl "
-        "coordinator_common.quota_keys coordinator_common.service_reader coordinator_common.service_rules",
+        "coordinator_common.quota_keys coordinator_common.services.service_reader "
+        "coordinator_common.services.service_rules",
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
@@ -91,7 +92,7 @@ PACKAGES = {
         f"{NODE}",
         "argon2 msgspec coordinator_common.diagnosis.facts coordinator_common.printing "
         "coordinator_common.flags coordinator_common.quota_keys "
-        "coordinator_common.revoked",
+        "coordinator_common.certificates.revoked",
     ),
     "catalog": allow(
         "audit.entries net.naming node.messages state.former_rights "
@@ -221,7 +222,7 @@ PACKAGES = {
     ),
     "server.revocations": allow(
         f"errors certificates.revoked_by_cluster state.view {NODE}",
-        "structlog coordinator_common.revoked",
+        "structlog coordinator_common.certificates.revoked",
     ),
     "server.regain_root": allow(
         f"errors access audit.log state.accounts {NODE}",
@@ -230,7 +231,7 @@ PACKAGES = {
     "server.gateways": allow("plugins gateways features checks.settings", ""),
     "net": allow(
         "errors certificates work.scheduler",
-        "grpc structlog coordinator_common.x509",
+        "grpc structlog coordinator_common.certificates.x509",
     ),
     "net.rpc": allow("errors settings.core", ""),
     "net.protobuf": allow("net.rpc", ""),
@@ -260,12 +261,13 @@ PACKAGES = {
     ),
     "tools.localcluster": allow(
         "errors certificates tools.certs server.gateways settings",
-        "click grpc coordinator_client.pb coordinator_common.standard_streams coordinator_common.tls",
+        "click grpc coordinator_client.pb coordinator_common.standard_streams coordinator_common.certificates.tls",
     ),
     "certificates": allow(
         "errors net.naming",
-        "cryptography msgspec structlog coordinator_common.files.private coordinator_common.revoked "
-        "coordinator_common.chains coordinator_common.reloading coordinator_common.x509",
+        "cryptography msgspec structlog coordinator_common.files.private coordinator_common.certificates.revoked "
+        "coordinator_common.certificates.chains coordinator_common.certificates.reloading "
+        "coordinator_common.certificates.x509",
     ),
     "net.naming": allow("", ""),
     "net.lookups": allow("net.naming", "coordinator_common.names"),
@@ -284,22 +286,23 @@ PACKAGES = {
         "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
         "catalog.interface tools.cluster_identity tools.connection_faults tools.consul_login",
         "click grpc kazoo msgspec coordinator_common.prefixes "
-        "coordinator_common.tls coordinator_client.errors coordinator_common.printing "
-        "coordinator_common.service_rules",
+        "coordinator_common.certificates.tls coordinator_client.errors coordinator_common.printing "
+        "coordinator_common.services.service_rules",
     ),
     "tools.tls_options": allow(
-        "net.naming", "click coordinator_common.tls coordinator_common.reloading"
+        "net.naming",
+        "click coordinator_common.certificates.tls coordinator_common.certificates.reloading",
     ),
     "tools.consul_login": allow("", "click"),
     "tools.connection_faults": allow(
         "net.naming tools.tls_options",
-        "coordinator_common.tls coordinator_common.greetings",
+        "coordinator_common.certificates.tls coordinator_common.greetings",
     ),
     "tools.bridge": allow(
         "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options "
         "tools.connection_faults tools.consul_login",
-        "aiohttp click yarl coordinator_common.printing coordinator_common.service_rules "
-        "coordinator_common.standard_streams coordinator_common.tls coordinator_client.errors",
+        "aiohttp click yarl coordinator_common.printing coordinator_common.services.service_rules "
+        "coordinator_common.standard_streams coordinator_common.certificates.tls coordinator_client.errors",
     ),
     "tools.setup": allow(
         "errors net.naming net.encryption certificates consensus.encryption consensus.folder "
@@ -345,10 +348,7 @@ DIALING = {"coordinator_common.dialing", "coordinator_common.names"}
 GRPC_CHANNEL = "coordinator_common.grpc_channel"
 """Every package that may import `grpc` opens its channels with this module."""
 
-CATALOG_FORMAT = {
-    f"coordinator_common.{name}"
-    for name in ("check_definitions", "purposes", "runs", "service_reader", "service_rules")
-}
+CATALOG_FORMAT = {"coordinator_common.purposes", "coordinator_common.services"}
 """Every package that may import `catalog` may import these, which read its keys for server and client."""
 
 LIMIT_LOG = "limit_log"
@@ -374,7 +374,7 @@ CLIENT_PACKAGES = {
         "mmh3 msgspec",
     ),
     # Only the two commands import it.
-    "coordinator_common.habits": allow("", "click"),
+    "coordinator_common.command_hints": allow("", "click"),
     "coordinator_common.http2": allow("coordinator_common.http2", "hpack msgspec"),
     "_model.values": allow(
         "coordinator_client._model.records coordinator_client._names coordinator_common.lazy "
@@ -398,9 +398,10 @@ CLIENT_CORE = {
     "session single_flight token_renewal txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "coordinator_common.": "chains greetings "
-    "grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
-    "dialing key_ttl names refusals service_reader service_rules sizes statuses tls validation x509",
+    "coordinator_common.": "dialing greetings grpc_options key_ttl lazy logs mixed_clusters names prefixes printing "
+    "refusals schemes sizes statuses validation",
+    "coordinator_common.certificates.": "chains reloading tls x509",
+    "coordinator_common.services.": "reregistration service_reader service_rules",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from coordinator.state.model import VERSION
-from tests.cluster.desk import script_and_output
+from tests.cluster.simulated_operator import script_and_output
 from tests.faults import releases
 from tests.systemd.guest import CURRENT, EARLIER, NETWORK, Guest, booted
 from tests.test_docs import assert_matches

@@ -40,7 +40,7 @@ from coordinator_client._transport import io_async as io
 from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
 from coordinator_common import lazy, validation
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 
 if TYPE_CHECKING:
     from coordinator_client._async import own_rights, registration, topic_sessions
@@ -49,14 +49,14 @@ if TYPE_CHECKING:
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
     from coordinator_client._services import service_settings, service_table
-    from coordinator_common import service_rules
+    from coordinator_common.services import service_rules
 else:
     declared = lazy.Module("._services.checks")
     channel_messages = lazy.Module("._model.channel_messages")
     layout = lazy.Module("._services.instances")
     own_rights = lazy.Module("._async.own_rights")
     registration = lazy.Module("._async.registration")
-    service_rules = lazy.Module("coordinator_common.service_rules")
+    service_rules = lazy.Module("coordinator_common.services.service_rules")
     service_settings = lazy.Module("._services.service_settings")
     service_table = lazy.Module("._services.service_table")
     stored_proxies = lazy.Module("._async.proxies")

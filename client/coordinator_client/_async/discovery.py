@@ -22,8 +22,9 @@ from coordinator_client._services.service_table import (
     ServiceTable,
     ServiceTables,
 )
-from coordinator_common import service_rules, validation
+from coordinator_common import validation
 from coordinator_common.logs import log as _log
+from coordinator_common.services import service_rules
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver

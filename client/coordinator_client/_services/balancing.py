@@ -27,7 +27,7 @@ from coordinator_client._services.service_table import accepting, usable
 from coordinator_client.errors import InvalidArgument, NoInstance
 from coordinator_common import validation
 from coordinator_common.flags.values import is_user_id, text
-from coordinator_common.service_rules import WEIGHT_DEFAULT
+from coordinator_common.services.service_rules import WEIGHT_DEFAULT
 
 __all__ = [
     "Balancer",

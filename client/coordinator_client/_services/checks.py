@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from coordinator_client._model.durations import FORMER, with_unit_names
 from coordinator_client._services.instances import CheckResult
 from coordinator_client.errors import InvalidArgument
-from coordinator_common import check_definitions as rules
 from coordinator_common import validation
+from coordinator_common.services import check_definitions as rules
 
 __all__ = ["Check", "CheckResult", "GrpcCheck", "HttpCheck", "TcpCheck", "TtlCheck"]
 

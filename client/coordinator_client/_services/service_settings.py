@@ -24,9 +24,9 @@ from coordinator_client._services.instances import (
     validate_service,
 )
 from coordinator_client.errors import InvalidArgument, RequestRefused
-from coordinator_common import service_reader as reader
 from coordinator_common import validation
-from coordinator_common.service_rules import (
+from coordinator_common.services import service_reader as reader
+from coordinator_common.services.service_rules import (
     PROXIES,
     PROXIES_MAX,
     portable_service,

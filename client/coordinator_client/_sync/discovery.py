@@ -24,8 +24,9 @@ from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import LiveView, OnError, Reader
 from coordinator_client._sync.watch import Watch, fallback_deadline, next_batch
-from coordinator_common import service_rules, validation
+from coordinator_common import validation
 from coordinator_common.logs import log as _log
+from coordinator_common.services import service_rules
 
 if TYPE_CHECKING:
     from coordinator_client._services.stored_views import StoredView

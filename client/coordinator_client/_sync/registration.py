@@ -8,7 +8,7 @@ worker watches the definition, and writes the instance again if it disappears.
 A *run* is one lifetime of the program behind an instance id: a restarted program is a new run. The *rank* of a run is
 the revision at which it first registered. If two live runs use the same id, the run with the higher rank keeps the id.
 A client *updates* its instance by opening a second registration with the same id, address, port and version; both
-registrations then count as the same run. `coordinator_common.runs` has the rules for runs.
+registrations then count as the same run. `coordinator_common.services.reregistration` has the rules for runs.
 """
 
 from __future__ import annotations
@@ -52,9 +52,10 @@ from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.pb import kv_pb2, registry_pb2
-from coordinator_common import runs, service_reader, validation
+from coordinator_common import validation
 from coordinator_common.logs import log as _log
-from coordinator_common.service_rules import OPERATORS_STATUSES, definition_fault
+from coordinator_common.services import reregistration, service_reader
+from coordinator_common.services.service_rules import OPERATORS_STATUSES, definition_fault
 
 SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5
@@ -62,7 +63,7 @@ REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
 """The shortest timeout of the first attempt to register. It applies even if the program's `wait_s` is shorter."""
 
-FINAL_DRAIN = InstanceState(runs.FINAL_DRAIN.status, runs.FINAL_DRAIN.note)
+FINAL_DRAIN = InstanceState(reregistration.FINAL_DRAIN.status, reregistration.FINAL_DRAIN.note)
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -167,7 +168,7 @@ class Registration(Opening):
         self._deregistered = False
         """Whether an operator has deregistered the instance. It then stays removed even under a new session."""
         self._rank = 0
-        """The revision at which this run first registered (see `runs.rank_of`); 0 if it hasn't in this cluster."""
+        """The revision at which this run first registered in this cluster (see `reregistration.rank_of`), or 0."""
         self._cluster_id = 0
         """The id of the cluster that the instance was last written to."""
         self._seen_revision = 0
@@ -681,7 +682,11 @@ class Registration(Opening):
             _unchanged(self._definition_key, definition), _unchanged(self._state_key, state)
         )
         txn.then(
-            Put(self._definition_key, runs.with_rank(self._definition, self._rank), session),
+            Put(
+                self._definition_key,
+                reregistration.with_rank(self._definition, self._rank),
+                session,
+            ),
             Put(
                 self._state_key,
                 self._state_to_write(wanted, past.state, past.registration).to_json(),
@@ -706,8 +711,12 @@ class Registration(Opening):
         `first` is true if this registration has not written the keys yet.
         """
         if definition is not None and definition.session == session.id:
-            self._rank = self._rank or runs.rank_of(definition)
-            last = runs.state_kept(state.value, None) if state else service_reader.InstanceState()
+            self._rank = self._rank or reregistration.rank_of(definition)
+            last = (
+                reregistration.state_kept(state.value, None)
+                if state
+                else service_reader.InstanceState()
+            )
             return _Past(self, definition, last)
         writer = self._predecessor if first else self
         if writer is None:
@@ -718,12 +727,14 @@ class Registration(Opening):
             # Without history, only the current keys are left, and they may be those of another program.
             if definition is not None and not writer._is_equal(definition.value):
                 definition = state = None
-            last = runs.state_kept(state.value if state else None, None, restored=restored)
+            last = reregistration.state_kept(
+                state.value if state else None, None, restored=restored
+            )
             return _Past(writer, definition, last)
         if not first and (cause := _removal(run, session)) is not None:
             return _Past(removal=cause)
         last_definition = None if run.was_replaced else run.definition.kv
-        return _Past(writer, last_definition, runs.state_kept(None, run))
+        return _Past(writer, last_definition, reregistration.state_kept(None, run))
 
     def _commit(self, txn: Txn) -> int | None:
         """Commits the transaction of `_write`. Returns its revision, or None if the write must be tried again."""
@@ -796,9 +807,11 @@ class Registration(Opening):
         if last is None or same_run is None or wanted == self._final_state:
             return wanted
         if same_run is self:
-            kept = not self._state_unwritten or runs.is_operators(last, self._programs_states)
+            kept = not self._state_unwritten or reregistration.is_operators(
+                last, self._programs_states
+            )
         else:
-            is_operators = runs.is_operators(last, same_run._programs_states)
+            is_operators = reregistration.is_operators(last, same_run._programs_states)
             kept = is_operators and wanted.status not in OPERATORS_STATUSES
         return InstanceState(last.status, last.note) if kept else wanted
 
@@ -824,19 +837,21 @@ class Registration(Opening):
     ) -> None:
         """Adds operations to `txn` that move check results to the new session, or delete them.
 
-        `runs.result_changes` decides which results are affected. Results that this registration has reported itself are
-        never changed.
+        `reregistration.result_changes` decides which results are affected. Results that this registration has reported
+        itself are never changed.
         """
         if not (keys := self._result_keys()):
             return
         own = {each.session for each in self._reporters.values()} - {0}
         results = {n: kv for n, key in keys.items() if (kv := found[key]) and kv.session not in own}
-        moved, deleted = runs.result_changes(previous, self._definition, session.id, results)
+        moved, deleted = reregistration.result_changes(
+            previous, self._definition, session.id, results
+        )
         txn.when(*(_unchanged(key, found[key]) for key in keys.values()))
         txn.then(*(Put(keys[name], results[name].value, session) for name in moved))
         txn.then(*(Delete(keys[name]) for name in deleted))
 
-    def _recall(self) -> runs.Memory | None:
+    def _recall(self) -> reregistration.Memory | None:
         """Looks up this run's last definition and state in the history of the keys; None if the run is not found."""
         try:
             definitions = self._versions(self._definition_key)
@@ -848,27 +863,32 @@ class Registration(Opening):
             # The cluster refuses to return the history, so the previous state is unknown. It is better to register with
             # the state that the program has set than not to register at all.
             return None
-        return runs.recall(
+        return reregistration.recall(
             definitions,
             states,
-            lambda each: self._is_equal(each.kv.value) and runs.rank_of(each.kv) == self._rank,
+            lambda each: (
+                self._is_equal(each.kv.value) and reregistration.rank_of(each.kv) == self._rank
+            ),
         )
 
-    def _versions(self, key: str) -> list[runs.Version]:
-        request = kv_pb2.HistoryRequest(key=key.encode(), limit=runs.VERSIONS_MAX)
+    def _versions(self, key: str) -> list[reregistration.Version]:
+        request = kv_pb2.HistoryRequest(key=key.encode(), limit=reregistration.VERSIONS_MAX)
         reply = self._connection.call(calls.HISTORY, request, safe=True)
         versions = map(calls.key_version, reply.versions)
-        return [runs.Version(each.kv, each.cause.name if each.deleted else "") for each in versions]
+        return [
+            reregistration.Version(each.kv, each.cause.name if each.deleted else "")
+            for each in versions
+        ]
 
     def _is_equal(self, definition: bytes) -> bool:
-        return runs.without_rank(definition) == self._definition
+        return reregistration.without_rank(definition) == self._definition
 
     def _updated(self) -> Registration | None:
         """Returns the open registration of the same client that this registration updates; None if there is none."""
         other = _last_written.get((self._connection, self._definition_key))
         if other is None or other._stop.is_set() or other._status is _Status.REMOVED:
             return None
-        return None if runs.is_successor(other._definition, self._definition) else other
+        return None if reregistration.is_successor(other._definition, self._definition) else other
 
     def _take_reporters(self) -> None:
         """Takes over the reporters of unchanged TTL checks from the registration that was just updated.
@@ -878,7 +898,9 @@ class Registration(Opening):
         other, self._predecessor = self._predecessor, None
         if other is not None:
             own, theirs = self._reporters, other._reporters
-            for name in own.keys() & runs.checks_kept(other._definition, self._definition):
+            for name in own.keys() & reregistration.checks_kept(
+                other._definition, self._definition
+            ):
                 own[name], theirs[name] = theirs[name], own[name]
 
     def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
@@ -892,13 +914,14 @@ class Registration(Opening):
         if definition.session in (session.id, self._instance.session):
             return True
         guarded = state is not None and service_reader.parse_state(state.value).guarded
-        if runs.has_precedence(self._rank, definition, guarded=guarded):
+        if reregistration.has_precedence(self._rank, definition, guarded=guarded):
             return True
         # A definition that is identical to this registration's may be its own, written under an earlier session that
         # was then lost. Assume so only until the new session is first used. Without that limit, two programs with
         # identical registrations would replace each other forever.
         may_be_own = (
-            runs.rank_of(definition) == self._rank or session.cluster_id != self._cluster_id
+            reregistration.rank_of(definition) == self._rank
+            or session.cluster_id != self._cluster_id
         )
         return may_be_own and self._session_unused and self._is_equal(definition.value)
 
@@ -1023,7 +1046,7 @@ def _is_refusal(error: errors.CoordinatorError) -> bool:
     return refused or isinstance(error, errors.TlsMismatch)
 
 
-def _removal(run: runs.Memory, session: Session) -> Cause | None:
+def _removal(run: reregistration.Memory, session: Session) -> Cause | None:
     """Returns the cause of the run's deletion if that cause forbids registering again (see REMOVALS); else None."""
     if run.removal == Cause.CHECK_FAILED.name and run.definition.kv.session == session.id:
         return Cause.CHECK_FAILED

@@ -14,7 +14,7 @@ from coordinator_client._transport.sockets import (
     connect_async,
     not_connected,
 )
-from coordinator_common.tls import Secured
+from coordinator_common.certificates.tls import Secured
 
 ADDRESSES_MAX = 64
 """The most addresses for which the time of the last lost connection is remembered."""

@@ -16,9 +16,9 @@ from google.rpc import error_details_pb2, status_pb2
 
 from coordinator_client import errors
 from coordinator_client._transport.ttl_errors import in_seconds
+from coordinator_common.certificates.tls import explain
 from coordinator_common.refusals import BUSY_REASONS, Kind, kind_of
 from coordinator_common.statuses import Status
-from coordinator_common.tls import explain
 
 DOMAIN = "coordinator"
 DETAILS_KEY = "grpc-status-details-bin"

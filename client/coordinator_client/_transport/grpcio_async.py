@@ -19,13 +19,13 @@ from coordinator_client._transport.failures import (
     failure_from,
 )
 from coordinator_client._transport.interface import Metadata, Receiver
+from coordinator_common.certificates.tls import Secured
 from coordinator_common.grpc_channel import open_channel
 from coordinator_common.grpc_options import (
     CHANNEL_OPTIONS,
     LEFT_CHANNELS_MAX,
     for_reconnect,
 )
-from coordinator_common.tls import Secured
 
 LAST_EVENTS_S = 0.005
 """How long `close` keeps the event loop running after a channel was closed. gRPC still delivers events then; if the

@@ -31,8 +31,8 @@ from coordinator_client._transport.sockets import (
     peer_of,
     reason_of,
 )
+from coordinator_common.certificates.tls import Secured
 from coordinator_common.http2.messages import message_prefix
-from coordinator_common.tls import Secured
 
 CLOSE_TIMEOUT_S = 1.0
 """How long a connection may take to close."""

@@ -25,8 +25,8 @@ from coordinator_client._transport.interface import (
 )
 from coordinator_client._transport.pipelining import BasePipeline
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+from coordinator_common.certificates.tls import Secured
 from coordinator_common.http2.messages import PREFIX_BYTES
-from coordinator_common.tls import Secured
 
 STREAM_MESSAGES_MAX = 4
 """How many received messages of a stream are buffered for a slow reader, before the node has to wait."""

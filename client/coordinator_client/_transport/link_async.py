@@ -15,7 +15,7 @@ from coordinator_client._transport.link import BaseLink, BaseStream, not_coded
 from coordinator_client._transport.mailbox_async import Mutex, Waiters
 from coordinator_client._transport.pipeline_async import Pipeline
 from coordinator_common import lazy
-from coordinator_common.tls import Secured
+from coordinator_common.certificates.tls import Secured
 
 if TYPE_CHECKING:
     from coordinator_client._transport.grpcio_async import GrpcioTransport

@@ -14,6 +14,7 @@ import time
 
 from coordinator_client._transport.sockets import host_and_port
 from coordinator_common import dialing
+from coordinator_common.certificates.tls import VARIABLES, Tls, fault_of_own_certificate
 from coordinator_common.greetings import (
     AGAIN_S,
     CERTIFICATE_ALERTS,
@@ -21,7 +22,6 @@ from coordinator_common.greetings import (
     SETTINGS_TYPE,
     speaks_tls,
 )
-from coordinator_common.tls import VARIABLES, Tls, fault_of_own_certificate
 
 __all__ = ["find_tls_fault", "ignored_variables"]
 

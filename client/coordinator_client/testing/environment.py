@@ -17,7 +17,8 @@ from coordinator_client._transport.credentials import (
     USER_VARIABLE,
 )
 from coordinator_client.errors import InvalidArgument
-from coordinator_common import contexts, tls
+from coordinator_common import contexts
+from coordinator_common.certificates import tls
 
 
 def point_at(endpoints: Sequence[str], monkeypatch: pytest.MonkeyPatch) -> None:

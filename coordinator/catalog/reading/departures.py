@@ -24,7 +24,7 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.state.model import Cause, Event, KeyValue, Stamp, author_and_time
-from coordinator_common.service_rules import OPERATORS_STATUSES
+from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
 GAP_MS = 120_000
 """The longest time between two departures from a service that still belong to the same *series*.

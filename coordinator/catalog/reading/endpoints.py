@@ -32,7 +32,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import usable as usable
+from coordinator_common.services.service_rules import usable as usable
 
 HEARTBEAT_S = 1.5
 """How long a stream may be silent before it sends a heartbeat. Callers are promised a message every 2 s."""

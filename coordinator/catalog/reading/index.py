@@ -27,7 +27,7 @@ from coordinator.catalog.reading.audience import CALLERS
 from coordinator.catalog.reading.departures import Departures
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import Event, KeyValue
-from coordinator_common.service_rules import service_of_foreign_key
+from coordinator_common.services.service_rules import service_of_foreign_key
 
 EMPTIED_MAX = 1_000
 """The largest number of services that are remembered after they have lost their last instance."""

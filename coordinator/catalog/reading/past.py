@@ -34,7 +34,7 @@ from coordinator.state.past import Change
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common import runs
+from coordinator_common.services import reregistration
 
 VERSIONS_MAX = 1_000
 """How many versions of an instance's keys `changes_of` searches at most.
@@ -88,24 +88,26 @@ def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:
 
 
 def run_of(
-    node: Node, keys: tuple[bytes, bytes], is_own: Callable[[runs.Version], bool]
-) -> runs.Memory | None:
-    """Finds a run of a program in history, using `runs.recall`; returns None if history has no trace of the run.
+    node: Node, keys: tuple[bytes, bytes], is_own: Callable[[reregistration.Version], bool]
+) -> reregistration.Memory | None:
+    """Finds a run of a program in history, using `reregistration.recall`; returns None if history has no trace of it.
 
     `keys` are the keys of the instance's definition and state. `is_own` is called with versions of the definition, and
     returns whether the wanted run wrote that version.
     """
     definitions, states = (
         [
-            runs.Version(kv, "" if kv.version else cause.name, *author_and_time(kv.stamp))
-            for kv, cause in islice(_versions(node, key), runs.VERSIONS_MAX)
+            reregistration.Version(kv, "" if kv.version else cause.name, *author_and_time(kv.stamp))
+            for kv, cause in islice(_versions(node, key), reregistration.VERSIONS_MAX)
         ]
         for key in keys
     )
-    return runs.recall(definitions, states, is_own)
+    return reregistration.recall(definitions, states, is_own)
 
 
-def presumed_run(node: Node, keys: tuple[bytes, bytes], definition: bytes) -> runs.Memory | None:
+def presumed_run(
+    node: Node, keys: tuple[bytes, bytes], definition: bytes
+) -> reregistration.Memory | None:
     """Like `run_of`, but guesses the run, for a program whose requests don't say which run they belong to.
 
     Returns the last run in history if that run had the same address, port and version as `definition`. In addition, the

@@ -31,7 +31,7 @@ from coordinator.state.commands import Selector
 from coordinator.state.view import bounds, prefix_end
 from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import SERVICE_PATTERN
+from coordinator_common.services.service_rules import SERVICE_PATTERN
 
 RECENT_S = 600
 """How long a lookup is remembered."""

@@ -24,7 +24,7 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_common.service_rules import SERVICE_PATTERN, registered_name
+from coordinator_common.services.service_rules import SERVICE_PATTERN, registered_name
 
 RECORDS = b"/system/dead/services/"
 CURSOR = b"/system/dead/cursor"

@@ -31,8 +31,8 @@ from coordinator.state.commands import Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure
-from coordinator_common.service_reader import TTL, check_states, parse_result
-from coordinator_common.service_rules import definition_fault
+from coordinator_common.services.service_reader import TTL, check_states, parse_result
+from coordinator_common.services.service_rules import definition_fault
 
 BYTES_PER_WORK = 1_000
 """The number of bytes of an instance's definition that can be parsed in one unit of work."""

@@ -58,7 +58,7 @@ from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, Session, is_
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.jobs import PART_SESSIONS, Job, parts
-from coordinator_common.service_rules import OPERATORS_STATUSES
+from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
 KEPT_SIZE_BYTES_MAX = 4 * 1024 * 1024
 """The size limit for the data about kept instances in one command that expires sessions.

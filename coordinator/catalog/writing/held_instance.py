@@ -37,8 +37,8 @@ from coordinator.node.serving.client_sessions import open_session
 from coordinator.state.commands import Put, Selector, Txn
 from coordinator.state.model import Cause, KeyValue, Session, author_and_time, is_system
 from coordinator.state.results import Failure
-from coordinator_common import runs
-from coordinator_common.service_reader import check_states, parse_result
+from coordinator_common.services import reregistration
+from coordinator_common.services.service_reader import check_states, parse_result
 
 TTL_MS = 10_000
 """The TTL of the session if the request sets none."""
@@ -112,7 +112,7 @@ class HeldInstance:
         self._rank = 0
         """The run's *rank*: the revision at which it first registered; 0 if it is not known to have registered.
 
-        If several runs use the same id, the run with the highest rank is listed (`runs.rank_of`).
+        If several runs use the same id, the run with the highest rank is listed (`reregistration.rank_of`).
         """
         self._begun = False
         self._opened_revision = 0
@@ -198,7 +198,7 @@ class HeldInstance:
 
         Returns REGISTERED if that definition can stay, and None if this call has to overwrite it with its own.
         """
-        self._rank, value = runs.rank_of(own), runs.without_rank(own.value)
+        self._rank, value = reregistration.rank_of(own), reregistration.without_rank(own.value)
         if not self._begun and (value != self._definition or self._needs_new_time(own)):
             return None
         if author_and_time(own.stamp)[0] == self._node.user:
@@ -210,12 +210,12 @@ class HeldInstance:
         """Returns whether the program may have restarted since `own` was written, and a check is about to remove it."""
         if self._run_is_named or own.mod_revision > self._opened_revision:
             return False
-        checks = runs.checks_of(self._definition)
+        checks = reregistration.checks_of(self._definition)
         stored = {name: self._system.state.get(self._results + name.encode()) for name in checks}
         results = {name: parse_result(kv) for name, kv in stored.items() if kv is not None}
         return awaits_removal(checks, check_states(checks, own, results))
 
-    def _recall(self) -> runs.Memory | None:
+    def _recall(self) -> reregistration.Memory | None:
         """Returns the facts about this run in the history of its keys; None if history has none.
 
         If the facts are certainly about this run, and `_rank` is not known yet, also sets `_rank` from them.
@@ -224,7 +224,7 @@ class HeldInstance:
         if (run := past.run_of(node, self.keys, self._has_written)) is None:
             return None
         if self._is_certain:
-            self._rank = self._rank or runs.rank_of(run.definition.kv)
+            self._rank = self._rank or reregistration.rank_of(run.definition.kv)
             return run
         # The run has no name, so the run in history may be an earlier run of a program that has since restarted. It
         # counts as this run only if `is_presumed_for` accepts it.
@@ -239,7 +239,7 @@ class HeldInstance:
         """
         return self._run_is_named or self._begun
 
-    def _has_written(self, version: runs.Version) -> bool:
+    def _has_written(self, version: reregistration.Version) -> bool:
         # The derived session id depends on the user, and the run may have changed its credentials since it wrote the
         # version. So the id that is derived for the version's author is accepted, too.
         ids = self.session, self._session_id(version.author)
@@ -249,7 +249,7 @@ class HeldInstance:
         return session_with(self._system, self._metadata, session) is not None
 
     def _listing_of(
-        self, session: Session, found: KeyValue | None, run: runs.Memory | None
+        self, session: Session, found: KeyValue | None, run: reregistration.Memory | None
     ) -> Listing | None:
         """Returns this run's `Listing`, for the case that the stored definition is missing or has another session.
 
@@ -261,12 +261,16 @@ class HeldInstance:
             return None if self._listing is None or self._successor_left(run) else Listing.REMOVED
         # This run takes the id from another program only if this run is the newer one. Otherwise, two programs would
         # keep replacing each other.
-        other, guarded = runs.rank_of(found), self._is_orphan(found)
+        other, guarded = reregistration.rank_of(found), self._is_orphan(found)
         if self._rank in (0, other) and not self._begun and other <= session.open_revision:
             return None
-        return None if runs.has_precedence(self._rank, found, guarded=guarded) else Listing.REPLACED
+        return (
+            None
+            if reregistration.has_precedence(self._rank, found, guarded=guarded)
+            else Listing.REPLACED
+        )
 
-    def _was_deregistered(self, run: runs.Memory) -> bool:
+    def _was_deregistered(self, run: reregistration.Memory) -> bool:
         """Returns whether an operator or the program has removed this run's instance."""
         if not self._run_is_named:
             return False
@@ -280,7 +284,7 @@ class HeldInstance:
         others = (event.key for event in events if not event.key.startswith(self._results))
         return tuple(islice(others, 3)) == self.keys
 
-    def _successor_left(self, run: runs.Memory | None) -> bool:
+    def _successor_left(self, run: reregistration.Memory | None) -> bool:
         """Returns whether the instance is missing although this run was not removed on purpose.
 
         That is so if a newer run had taken the id and has since left, or if the last instance ended with its session.
@@ -304,16 +308,18 @@ class HeldInstance:
         if last is not None:
             return self._has_written(last.definition)
         # If history is gone, the run can only be recognised by an equal definition.
-        return runs.without_rank(found.value) == self._definition
+        return reregistration.without_rank(found.value) == self._definition
 
     async def _write(
-        self, found: KeyValue | None, state: KeyValue | None, run: runs.Memory | None
+        self, found: KeyValue | None, state: KeyValue | None, run: reregistration.Memory | None
     ) -> None:
         """Writes the definition and the state, unless these keys have changed since `found` and `state` were read."""
         node, session = self._node, self.session
         present = state.value if found and state and self._owns(found) else None
         value = state_kept(present, self._state, run, uncertain=not self._is_certain)
-        definition = Put(self.keys[0], runs.with_rank(self._definition, self._rank), session)
+        definition = Put(
+            self.keys[0], reregistration.with_rank(self._definition, self._rank), session
+        )
         previous = run.definition.kv if run and self._is_certain and not run.was_replaced else None
         if found and self._is_of_this_run(found.session):
             previous = found

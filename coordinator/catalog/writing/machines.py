@@ -36,8 +36,8 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid, to
 from coordinator.node.interface import Node
 from coordinator.state.commands import Txn
 from coordinator.work.steps import TimeSlicer
-from coordinator_common import service_rules as rules
-from coordinator_common.runs import is_final
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.reregistration import is_final
 
 INSTANCES_MAX = 10_000
 """The largest number of instances on one machine. A request to show or drain a machine with more is refused."""

@@ -41,7 +41,7 @@ from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import SYSTEM, Cause, KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common import runs
+from coordinator_common.services import reregistration
 
 TOGETHER = 64
 """How many sources are updated at a time."""
@@ -72,13 +72,13 @@ class _Inheritance(msgspec.Struct):
 
     same_source: bool = False
     """Whether both copies have one source, which was neither deleted nor moved to another session in between."""
-    state_from: runs.Memory | None = None
+    state_from: reregistration.Memory | None = None
     """The run whose state the new copy may keep."""
     rank: int = 0
     """The revision at which the run first registered, or 0 for a new run.
 
-    Among runs with the same id, the highest rank wins (`runs.rank_of`). A returning run keeps its rank, because it
-    would otherwise outrank a program that started after it.
+    Among runs with the same id, the highest rank wins (`reregistration.rank_of`). A returning run keeps its rank,
+    because it would otherwise outrank a program that started after it.
     """
 
 
@@ -318,7 +318,7 @@ class Mirror:
         lacks_version = wanted.version and "version" not in stored
         if not (lacks_weight or lacks_version):
             return None
-        value = runs.with_rank(wanted.definition(), runs.rank_of(old))
+        value = reregistration.with_rank(wanted.definition(), reregistration.rank_of(old))
         return self._if_unchanged(source.key, keys, (Put(keys.definition, value, source.session),))
 
     def _removal_needs_right(self, source: KeyValue | None, keys: _Keys) -> bool:
@@ -405,7 +405,11 @@ class Mirror:
         uncertain = not (inherited.same_source or layout.start_of)
         new_state = state_kept(None, own_state.value, inherited.state_from, uncertain=uncertain)
         return (
-            Put(keys.definition, runs.with_rank(definition.value, inherited.rank), source.session),
+            Put(
+                keys.definition,
+                reregistration.with_rank(definition.value, inherited.rank),
+                source.session,
+            ),
             Put(keys.state, new_state, source.session),
         )
 
@@ -428,7 +432,9 @@ class Mirror:
         rival = self._node.state.get(copied_from)
         return rival is not None and rival.create_revision < source.create_revision
 
-    def _earlier_run(self, layout: Layout, source: KeyValue, keys: _Keys) -> runs.Memory | None:
+    def _earlier_run(
+        self, layout: Layout, source: KeyValue, keys: _Keys
+    ) -> reregistration.Memory | None:
         """Searches history for the last run that `source` may continue."""
         run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) == source.key)
         if run is None and layout.start_of is None:
@@ -440,7 +446,7 @@ class Mirror:
 
     def _inheritance(
         self,
-        run: runs.Memory | None,
+        run: reregistration.Memory | None,
         user: str,
         layout: Layout,
         source: KeyValue,
@@ -464,17 +470,17 @@ class Mirror:
             inherited.state_from = run
         listed_before = same_run or run.definition.kv.mod_revision > source.create_revision
         if listed_before:
-            inherited.rank = runs.rank_of(run.definition.kv)
+            inherited.rank = reregistration.rank_of(run.definition.kv)
         return inherited
 
-    def _source_in(self, run: runs.Memory) -> KeyValue | None:
+    def _source_in(self, run: reregistration.Memory) -> KeyValue | None:
         """Returns the version of the source from which the last definition of a run was made."""
         key = self._source_of(run.definition.kv.value) or b""
         return past.version_before(self._node, key, run.definition.kv.mod_revision)
 
     def _is_presumed(
         self,
-        run: runs.Memory,
+        run: reregistration.Memory,
         layout: Layout,
         earlier_source: KeyValue,
         source: KeyValue,
@@ -497,7 +503,7 @@ def _keys_of(service: str, id: str) -> _Keys:
     return _Keys(definition_key(service, id), state_key(service, id))
 
 
-def _was_deregistered(run: runs.Memory) -> bool:
+def _was_deregistered(run: reregistration.Memory) -> bool:
     return run.removal == Cause.DEREGISTERED.name
 
 
@@ -514,7 +520,7 @@ def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
 
 
 def _is_unchanged(
-    layout: Layout, earlier_source: KeyValue, wanted: Registration, run: runs.Memory
+    layout: Layout, earlier_source: KeyValue, wanted: Registration, run: reregistration.Memory
 ) -> bool:
     """Returns whether a program has the same address, port, version and status as in `earlier_source`."""
     try:

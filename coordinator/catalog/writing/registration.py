@@ -42,7 +42,7 @@ from coordinator.state.commands import Compare, Put, Range, RequestId, Selector,
 from coordinator.state.model import Access, signed_id
 from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
-from coordinator_common.service_reader import StoredValue
+from coordinator_common.services.service_reader import StoredValue
 from coordinator_common.sizes import over_limit
 
 

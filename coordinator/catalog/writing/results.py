@@ -1,7 +1,7 @@
 """Moves or deletes the stored results of an instance's health checks when the instance is registered again.
 
 A result that still applies is *moved*: it is written again under the session of the new registration. A result that no
-longer applies is deleted. `runs.result_changes` decides which is which.
+longer applies is deleted. `reregistration.result_changes` decides which is which.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from coordinator.node.serving.client_sessions import close_session
 from coordinator.state.accounts import Need
 from coordinator.state.commands import DeleteRange, Put, Selector, unchanged
 from coordinator.state.model import Access, KeyValue, signed_id
-from coordinator_common import runs
-from coordinator_common.service_reader import StoredValue
+from coordinator_common.services import reregistration
+from coordinator_common.services.service_reader import StoredValue
 
 
 class Results:
@@ -26,9 +26,11 @@ class Results:
     def __init__(self, node: Node, definition: Put, previous: StoredValue | None) -> None:
         """`previous` is the instance's last definition if the program has not restarted since then; otherwise None."""
         self._node = node
-        checks = runs.checks_of(definition.value)
+        checks = reregistration.checks_of(definition.value)
         found = _stored(node, definition.key, list(checks))
-        moved, deleted = runs.result_changes(previous, definition.value, definition.session, found)
+        moved, deleted = reregistration.result_changes(
+            previous, definition.value, definition.session, found
+        )
         self.compares = tuple(unchanged(found[n].key, found[n].mod_revision) for n in moved)
         self.operations: tuple[Put | DeleteRange, ...] = (
             *(Put(found[name].key, found[name].value, definition.session) for name in moved),

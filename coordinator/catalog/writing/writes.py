@@ -32,8 +32,8 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
-from coordinator_common.runs import is_final
-from coordinator_common.service_rules import OPERATORS_STATUSES
+from coordinator_common.services.reregistration import is_final
+from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
 """How many times an optimistic write is tried before it fails."""

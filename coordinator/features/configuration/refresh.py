@@ -41,9 +41,9 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_common.check_definitions import InvalidCheck
 from coordinator_common.configuration.keys import ROOT, SHARED, place_of
 from coordinator_common.configuration.reports import Version, version_of
+from coordinator_common.services.check_definitions import InvalidCheck
 from coordinator_common.webhook_keys import parse_url
 
 RETRY_S = 1.0

@@ -20,8 +20,8 @@ from coordinator.catalog.reading.departures import fault_of
 from coordinator.catalog.reading.subscriptions import Change
 from coordinator.state.model import Cause, author_and_time
 from coordinator.state.results import Failure
-from coordinator_common.runs import rank_of
-from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
+from coordinator_common.services.reregistration import rank_of
+from coordinator_common.services.service_rules import HEALTHY, OPERATORS_STATUSES
 
 START_S = 300.0
 """How long the checks of an instance may fail after its registration or maintenance, until they first pass."""

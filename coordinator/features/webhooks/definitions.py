@@ -22,7 +22,7 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import UNREADABLE, Put, Range, Selector
 from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
-from coordinator_common.check_definitions import HttpTarget
+from coordinator_common.services.check_definitions import HttpTarget
 from coordinator_common.webhook_keys import (
     DEFINITIONS,
     SECRET_BYTES,

@@ -26,7 +26,7 @@ from coordinator.features.webhooks.definitions import Sent
 from coordinator.features.webhooks.requests import Request
 from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_common.check_definitions import HttpTarget
+from coordinator_common.services.check_definitions import HttpTarget
 
 USER_AGENT = "coordinator-webhook"
 ANSWER_SIZE_BYTES_MAX = 16 * 1024

@@ -12,7 +12,7 @@ from coordinator.consensus.interface import Remove
 from coordinator.gateways.consul.blocking import Answer
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.figures import metrics_reply
+from coordinator.gateways.consul.metrics import metrics_reply
 from coordinator.plugins.interface import Host
 from coordinator.work.steps import TimeSlicer
 

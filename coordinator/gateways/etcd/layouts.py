@@ -15,7 +15,7 @@ import msgspec
 
 from coordinator.catalog.conventions import weight_in, word_in
 from coordinator.catalog.writing.registration import Port, Registration
-from coordinator_common.service_rules import WEIGHT_MAX, is_label
+from coordinator_common.services.service_rules import WEIGHT_MAX, is_label
 
 SIZE_BYTES_MAX = 256 * 1024
 """The maximum size of an instance's value. go-micro's values are large, as they describe all methods of a service."""

@@ -55,9 +55,9 @@ from coordinator.gateways.eureka.statuses import (
 )
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector, Txn
-from coordinator_common import runs
-from coordinator_common import service_rules as rules
-from coordinator_common.check_definitions import InvalidCheck, parse_check
+from coordinator_common.services import reregistration
+from coordinator_common.services import service_rules as rules
+from coordinator_common.services.check_definitions import InvalidCheck, parse_check
 
 PROBE = "eureka"
 """The name of the health check that probes an instance's `healthCheckUrl`."""
@@ -194,7 +194,10 @@ def _overridden(
     # change it whenever they register again, so a new value does not prove a restart.
     own = (parse_object(run.definition.kv.value) or {}).get("own")
     unchanged = isinstance(own, dict) and own.get("dirty_ms") == report.details.dirty_ms
-    if runs.state_kept(None, run, uncertain=not unchanged and before.override != DOWN) is None:
+    if (
+        reregistration.state_kept(None, run, uncertain=not unchanged and before.override != DOWN)
+        is None
+    ):
         return None
     after = after_registration(before, report.standing)
     return run.state if after == before else after.state
@@ -343,7 +346,7 @@ async def _change_standing(
         before = standing_of(instance.state)
         if (after := change(instance, before)) == before:
             return ()
-        if runs.is_final(instance.state):
+        if reregistration.is_final(instance.state):
             if after.state.status in rules.OPERATORS_STATUSES:
                 return ()
             raise writes.instance_stopping()

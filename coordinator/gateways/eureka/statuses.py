@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from coordinator.catalog.instances import InstanceState
-from coordinator_common.service_rules import NOTE_SIZE_MAX, OPERATORS_STATUSES
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX, OPERATORS_STATUSES
 
 UP = "UP"
 DOWN = "DOWN"

@@ -9,7 +9,7 @@ from typing import Any, Protocol, cast
 
 import structlog
 
-from coordinator.access.opened import USER_CHANGED
+from coordinator.access.connection_watches import USER_CHANGED
 from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError

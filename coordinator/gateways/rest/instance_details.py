@@ -30,7 +30,7 @@ from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
-from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator_common.services.check_definitions import HttpTarget, InvalidCheck, parse_check
 
 CHANGES_SHOWN = 50
 

@@ -27,7 +27,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import OPERATORS_STATUSES
+from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
 
 class WhichMachine(Struct, kw_only=True):

@@ -23,7 +23,7 @@ from coordinator.http_framework.paging import HasNext, Next
 from coordinator.http_framework.selection import Search, finds
 from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import OPERATORS_STATUSES
+from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
 VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128

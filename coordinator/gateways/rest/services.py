@@ -36,7 +36,7 @@ from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.runs import is_final
+from coordinator_common.services.reregistration import is_final
 
 VALUES_COUNTED_MAX = 10_000
 """The maximum number of distinct values, such as a service's zones or tags, that `count_some` counts."""

@@ -20,7 +20,7 @@ from coordinator.gateways.xds.reports import Reports
 from coordinator.net.protobuf import EncodedMessage
 from coordinator.work.lock import TurnLock
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import WEIGHT_DEFAULT
+from coordinator_common.services.service_rules import WEIGHT_DEFAULT
 
 ENDPOINTS_MAX = 10_000
 """The maximum number of endpoints in an assignment.

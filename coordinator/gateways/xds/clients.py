@@ -10,7 +10,7 @@ from collections import deque
 
 from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
 from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
-from coordinator_common.service_rules import FULL_SERVICE_SIZE_MAX
+from coordinator_common.services.service_rules import FULL_SERVICE_SIZE_MAX
 from coordinator_common.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
 
 C_CORE, GO, JAVA, JS = "gRPC C-core", "gRPC Go", "gRPC Java", "gRPC Node"

@@ -29,7 +29,7 @@ from coordinator.net.rpc import DivertibleStream, Message, deadline_of
 from coordinator.node.health.freshness import NotCurrent
 from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import service_fault
+from coordinator_common.services.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
 """The maximum size of a target's name. It keeps a response with all listeners below the clients' 4 MiB limit."""

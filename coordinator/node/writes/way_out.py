@@ -17,8 +17,8 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
 from coordinator_common import quota_keys
-from coordinator_common import service_rules as services
-from coordinator_common.service_reader import parse_state
+from coordinator_common.services import service_rules as services
+from coordinator_common.services.service_reader import parse_state
 
 SMALL_BYTES_MAX = 64
 """The size limit for the value of a claim, and for the metadata of a worker's session."""

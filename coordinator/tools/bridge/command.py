@@ -27,9 +27,9 @@ from coordinator.tools.connection_faults import HTTP, Probe
 from coordinator.tools.consul_login import consul_headers, token_headers
 from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.certificates.tls import CurrentContext, Tls, secured
 from coordinator_common.printing import visible
 from coordinator_common.standard_streams import drop_output
-from coordinator_common.tls import CurrentContext, Tls, secured
 
 EXIT_FAILED = 1
 NAME = re.compile(r"[a-z0-9-]{1,32}")

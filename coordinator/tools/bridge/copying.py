@@ -35,7 +35,7 @@ from coordinator.tools.bridge.registry import (
 )
 from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.marks import BRIDGED
-from coordinator_common.service_rules import portable_id
+from coordinator_common.services.service_rules import portable_id
 
 READ_INTERVAL_S = 1.0
 WRITE_INTERVAL_S = 0.1

@@ -17,7 +17,7 @@ from coordinator.net.outbound.connector import connector
 from coordinator.net.outbound.tls import client_context
 from coordinator.tools.bridge.registry import MALFORMED, Hiding, Mixed, Refused, Unavailable
 from coordinator.tools.cluster_identity import Identity, mismatched_pair, mixed
-from coordinator_common.tls import CurrentContext
+from coordinator_common.certificates.tls import CurrentContext
 
 READ = aiohttp.ClientTimeout(sock_connect=2, sock_read=10)
 WRITE = aiohttp.ClientTimeout(sock_connect=2, sock_read=3)

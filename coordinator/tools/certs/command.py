@@ -21,8 +21,8 @@ from coordinator.tools.certs.folder import (
     certificates_in,
     read_file,
 )
+from coordinator_common.certificates.revoked import serial_number
 from coordinator_common.printing import visible
-from coordinator_common.revoked import serial_number
 
 if TYPE_CHECKING:
     from coordinator.tools.certs.authority import Described

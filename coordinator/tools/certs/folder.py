@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from coordinator.certificates.revocation import LIST
 from coordinator.errors import ConfigError
-from coordinator_common.revoked import identify_pem
+from coordinator_common.certificates.revoked import identify_pem
 
 if TYPE_CHECKING:
     from cryptography import x509

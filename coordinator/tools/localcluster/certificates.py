@@ -10,7 +10,7 @@ from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder, Pair
 from coordinator.tools.localcluster.layout import HOST, ClusterError, Node
 
 if TYPE_CHECKING:
-    from coordinator_common.tls import Tls
+    from coordinator_common.certificates.tls import Tls
 
 FOLDER = "certs"
 DAYS = 3650
@@ -55,7 +55,7 @@ def serve_options(node: Node) -> list[str]:
 
 def client_tls(folder: Path) -> Tls:
     """Returns the TLS settings for clients of the cluster."""
-    from coordinator_common.tls import Tls  # slow to import
+    from coordinator_common.certificates.tls import Tls  # slow to import
 
     place = CertificateFolder(folder / FOLDER)
     user = place.pair(f"user-{USER}")

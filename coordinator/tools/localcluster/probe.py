@@ -13,8 +13,8 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 import grpc
 
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
+from coordinator_common.certificates.tls import Tls, secured
 from coordinator_common.grpc_channel import open_channel
-from coordinator_common.tls import Tls, secured
 
 PROBE_TIMEOUT_S = 0.5
 BUSY_TIMEOUT_S = 5.0

@@ -128,7 +128,7 @@ def instructions(nodes: Sequence[Node], leader: str, *, tls: bool = False) -> st
 
 def _export_tls(folder: Path) -> str:
     """Returns the shell commands that configure TLS for coordctl in another terminal."""
-    from coordinator_common.tls import VARIABLES  # slow to import
+    from coordinator_common.certificates.tls import VARIABLES  # slow to import
 
     files = client_tls(folder)
     exported = "".join(

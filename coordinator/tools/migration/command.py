@@ -21,7 +21,7 @@ from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
 from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
-from coordinator_common.tls import Secured, Tls, secured
+from coordinator_common.certificates.tls import Secured, Tls, secured
 
 EXIT_FAILED = 1
 DEFAULT = "127.0.0.1:2379"

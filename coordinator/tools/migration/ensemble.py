@@ -17,9 +17,9 @@ from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandl
 
 from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Op
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
+from coordinator_common.certificates.tls import Tls
 from coordinator_common.dialing import connect
 from coordinator_common.names import NAMES, literal
-from coordinator_common.tls import Tls
 
 CALL_S = 30.0
 SESSION_S = 30.0

@@ -18,7 +18,7 @@ from coordinator.net.naming import split_address
 from coordinator.tools.cluster_identity import mixed
 from coordinator.tools.migration.ensemble import RacingHandler, login_refused
 from coordinator.tools.migration.systems import StoreError
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 
 CALL_S = 5.0
 START_S = 30.0

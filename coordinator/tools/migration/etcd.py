@@ -28,7 +28,7 @@ from coordinator.tools.migration.systems import (
     write_in_groups,
 )
 from coordinator_common.prefixes import prefix_end
-from coordinator_common.service_rules import service_of_foreign_key
+from coordinator_common.services.service_rules import service_of_foreign_key
 
 OPS_MAX = 100
 """The maximum number of operations in one transaction; etcd's limit is 128."""

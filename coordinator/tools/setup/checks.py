@@ -25,7 +25,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
 from coordinator.tools.setup.folders import SETTINGS, SETTINGS_DIR
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates.x509 import parse_pem
 
 AUTHORITIES = ("tls_client_ca_file", "peer_tls_ca_file")
 _FILES = (

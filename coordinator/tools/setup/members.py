@@ -17,10 +17,10 @@ from coordinator.net.naming import is_wildcard, split_address
 from coordinator.settings.core import Member, Settings
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
+from coordinator_common.certificates.tls import Tls, secured
 from coordinator_common.diagnosis.troubles import ABSENT
 from coordinator_common.grpc_channel import open_resolved
 from coordinator_common.mixed_clusters import mixed_clusters
-from coordinator_common.tls import Tls, secured
 
 ASK_S = 5.0
 ATTEMPTS = 6

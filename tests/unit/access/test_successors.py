@@ -9,7 +9,7 @@ import pytest
 from coordinator.state.commands import Compact, SessionExpire, SessionOpen
 from coordinator.state.model import Cause
 from coordinator_client.pb import registry_pb2
-from coordinator_common import runs
+from coordinator_common.services import reregistration
 from tests.eureka.api import registration
 from tests.support.guarding import expire_under_guard
 from tests.support.waiting import soon
@@ -87,7 +87,7 @@ async def test_only_the_same_program_keeps_its_state_after_an_expiry(register, m
         await register(teams, 80)
         assert await statuses(teams) == ["passing"], "it had deregistered"
         await expire(teams)
-        monkeypatch.setattr(runs, "PRESUMED_MS_MAX", -1)
+        monkeypatch.setattr(reregistration, "PRESUMED_MS_MAX", -1)
         await register(teams, 80)
         assert await statuses(teams) == ["passing"], "it was away for too long"
 

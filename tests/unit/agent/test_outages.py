@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from coordinator.agent.folder import Folder
 from coordinator.agent.nodes import Nodes, Unavailable
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 from tests.support.certificates import Authority
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until

@@ -20,7 +20,7 @@ from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.agent.outage import KnownTokens
 from coordinator.errors import ConfigError
 from coordinator.state.commands import DeleteUser
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 from tests.support.certificates import Authority
 from tests.support.waiting import until
 from tests.unit.agent import consul_settings

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from coordinator.settings.core import Limits
 from coordinator_client import Check as ClientCheck
 from coordinator_client import GrpcCheck, HttpCheck, TcpCheck, TtlCheck
-from coordinator_common.check_definitions import (
+from coordinator_common.services.check_definitions import (
     Check,
     GrpcTarget,
     HttpTarget,

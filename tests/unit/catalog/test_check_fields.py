@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from coordinator.catalog.instances import CHECK_FIELDS, PASSING, parse_instance, reduce_check
 from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
-from coordinator_common.check_definitions import InvalidCheck, parse_check
+from coordinator_common.services.check_definitions import InvalidCheck, parse_check
 
 VALUES = st.one_of(
     st.none(),

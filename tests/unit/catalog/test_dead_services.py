@@ -15,7 +15,7 @@ from coordinator.catalog.writing.dead_services import CURSOR, RECORDS, record_ke
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 from coordinator.state.view import with_prefix
-from coordinator_common.service_rules import portable_service
+from coordinator_common.services.service_rules import portable_service
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 

@@ -17,7 +17,7 @@ from coordinator.state.model import KeyValue
 from coordinator_client import Instance, InvalidArgument
 from coordinator_client import KeyValue as ClientKeyValue
 from coordinator_client._services.service_table import read_instances, usable
-from coordinator_common import service_rules as rules
+from coordinator_common.services import service_rules as rules
 from tests.faults import releases
 
 RULE = 'traefik.http.routers.a.rule=Host(`a.example`) && Path("/a b")'

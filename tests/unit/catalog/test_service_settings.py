@@ -14,7 +14,7 @@ from coordinator.state.model import KeyValue
 from coordinator_client import Instance as ClientInstance
 from coordinator_client import KeyValue as ClientKeyValue
 from coordinator_client._services import service_settings as layout
-from coordinator_common.service_rules import PROXIES_MAX
+from coordinator_common.services.service_rules import PROXIES_MAX
 
 KEY = b"/services/pay/settings"
 PLAIN: dict[str, Any] = {"address": "10.0.0.9", "port": 443}

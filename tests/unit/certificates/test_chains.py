@@ -33,11 +33,11 @@ from coordinator.certificates.validity import DAY_S, is_signed_by
 from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption
 from coordinator_client._transport.tls_probe import GREETING
-from coordinator_common import reloading
-from coordinator_common import tls as library_tls
-from coordinator_common.chains import LENGTH_MAX
-from coordinator_common.tls import CurrentContext, Tls, fault_of_own_certificate
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates import reloading
+from coordinator_common.certificates import tls as library_tls
+from coordinator_common.certificates.chains import LENGTH_MAX
+from coordinator_common.certificates.tls import CurrentContext, Tls, fault_of_own_certificate
+from coordinator_common.certificates.x509 import parse_pem
 from tests.support.company import ENDING, EXPIRED, FUTURE, Issued, install
 from tests.support.hosts import SERVERS
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ from cryptography import x509
 
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates.x509 import parse_pem
 
 LOAD = """
 import sys

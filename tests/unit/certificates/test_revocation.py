@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.certificates.revocation import parse_revocations
 from coordinator.errors import ConfigError
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates.x509 import parse_pem
 from tests.support.certificates import Authority, needs_openssl
 
 pytestmark = needs_openssl

@@ -20,8 +20,8 @@ from coordinator.server.server import Server
 from coordinator.settings.core import Settings
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import CertificateFolder
-from coordinator_common.chains import Authorities
-from coordinator_common.x509 import parse_pem
+from coordinator_common.certificates.chains import Authorities
+from coordinator_common.certificates.x509 import parse_pem
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until
 

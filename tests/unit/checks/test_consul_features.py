@@ -14,7 +14,7 @@ from coordinator.gateways.consul.services.requests import Check
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator.state.commands import DeleteRange, Put, Selector
-from coordinator_common.check_definitions import parse_check
+from coordinator_common.services.check_definitions import parse_check
 from tests.unit.checks.stage import FAST, stage, target
 
 

@@ -14,7 +14,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
-from coordinator_common.check_definitions import GrpcTarget
+from coordinator_common.services.check_definitions import GrpcTarget
 
 
 async def ask(port: int, service: str = "", tls: bool = False) -> str | None:

@@ -16,8 +16,8 @@ from coordinator.checks.probes import Prober
 from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import parse_check
 from coordinator_common.names import look_up
+from coordinator_common.services.check_definitions import parse_check
 from tests.support.ports import NOWHERE
 from tests.unit.checks.stage import target
 

@@ -15,7 +15,7 @@ import pytest
 from coordinator.checks.probes import NOTE_SIZE_MAX, Forbidden, NotRun, Prober, Unreached, one_line
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import parse_check
+from coordinator_common.services.check_definitions import parse_check
 from tests.support.clocks import freeze
 from tests.support.loopback import need_addresses
 from tests.unit.checks.stage import target

@@ -26,7 +26,7 @@ from coordinator_client import (
     TcpCheck,
 )
 from coordinator_client.errors import NotFound, RequestRefused
-from coordinator_common.service_rules import portable_id
+from coordinator_common.services.service_rules import portable_id
 from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 

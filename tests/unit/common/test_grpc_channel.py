@@ -7,8 +7,8 @@ import grpc
 import pytest
 
 from coordinator_common import names
+from coordinator_common.certificates.tls import Tls, secured
 from coordinator_common.grpc_channel import open_channel, open_resolved
-from coordinator_common.tls import Tls, secured
 from tests.support.certificates import Authority
 
 

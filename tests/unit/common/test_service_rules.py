@@ -15,7 +15,7 @@ from coordinator.catalog.encoding import FieldError, encode_definition
 from coordinator.catalog.instances import PASSING, parse_instance
 from coordinator.state.model import KeyValue as StoredKeyValue
 from coordinator_client import Client, Instance, InstanceState, InvalidArgument, KeyValue, connect
-from coordinator_common.service_rules import caller_fault, definition_fault
+from coordinator_common.services.service_rules import caller_fault, definition_fault
 from tests.support.ports import NOWHERE
 
 

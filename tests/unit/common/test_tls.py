@@ -10,8 +10,8 @@ import pytest
 
 import coordinator_client
 from coordinator_client import InvalidArgument, Tls, aio
+from coordinator_common.certificates.tls import _read, explain, is_distrust, secured
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
-from coordinator_common.tls import _read, explain, is_distrust, secured
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.ports import NOWHERE
 

@@ -28,8 +28,8 @@ from coordinator.server.server import Server
 from coordinator.settings.load import all_settings
 from coordinator.state.commands import DeleteRange, GrantPermission, Put, Selector, Txn, Write
 from coordinator.state.model import SYSTEM, Access, Permission
-from coordinator_common.revoked import ROOT, identify, identify_pem
-from coordinator_common.x509 import parse
+from coordinator_common.certificates.revoked import ROOT, identify, identify_pem
+from coordinator_common.certificates.x509 import parse
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import soon, until
 from tests.unit.server.test_host import Toy, running, tls_flags

@@ -21,7 +21,7 @@ from coordinator_client._services.balancing import Balancer, Call, Ejection, Pol
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client.errors import NoInstance
-from coordinator_common.service_rules import PROTOCOL
+from coordinator_common.services.service_rules import PROTOCOL
 
 __all__ = ["OPTIONS", "Pick", "Subchannel", "SubchannelTable", "target_of"]
 

@@ -24,7 +24,7 @@ from coordinator.state.model import Access, Permission
 from coordinator.state.view import bounds, with_prefix
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import purposes
-from coordinator_common import service_rules as services
+from coordinator_common.services import service_rules as services
 
 RULES_MAX = 256
 AGENTS = b"/system/agents/"

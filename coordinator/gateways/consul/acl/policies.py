@@ -111,8 +111,8 @@ class Policies:
         # Show the rules' text only if it matches the stored permissions, because a user other than root may have
         # tampered with it. If an administrator then read the policy and saved it again, the tampered rules would take
         # effect.
-        true = stated is not None and stored in (stated, _as_before_agents(stated))
-        document["Rules"] = rules if true else CHANGED
+        text_matches = stated is not None and stored in (stated, _as_before_agents(stated))
+        document["Rules"] = rules if text_matches else CHANGED
         return await call.respond(Answer(document, index=index))
 
     async def list_all(self, call: Call) -> web.Response:

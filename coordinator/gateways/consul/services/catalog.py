@@ -31,7 +31,7 @@ from coordinator.gateways.consul.services.requests import (
     CatalogRegistration,
 )
 from coordinator.plugins.interface import User
-from coordinator_common.service_rules import CHECKS_MAX, id_fault
+from coordinator_common.services.service_rules import CHECKS_MAX, id_fault
 
 CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX
 

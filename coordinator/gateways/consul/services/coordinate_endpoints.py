@@ -30,7 +30,7 @@ from coordinator.plugins.interface import User
 from coordinator.state.commands import Put, Range, Selector, Write
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator_common.service_rules import id_fault
+from coordinator_common.services.service_rules import id_fault
 
 
 class CoordinateEndpoints:

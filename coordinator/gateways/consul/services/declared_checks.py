@@ -15,14 +15,14 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
 from coordinator.gateways.consul.services.requests import CatalogCheck, Check
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import (
+from coordinator_common.services.check_definitions import (
     COUNT_MAX,
     DAY_MS,
     HEADERS_MAX,
     LOOPBACK_HOSTS,
     TIMEOUT_MS_MAX,
 )
-from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
+from coordinator_common.services.service_rules import NOTE_SIZE_MAX, RESULTS
 
 TIMEOUT_MS_DEFAULT = 10_000
 DEREGISTER_MS_MIN = 60_000

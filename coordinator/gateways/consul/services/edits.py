@@ -52,7 +52,7 @@ from coordinator.plugins.interface import User
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.view import with_prefix
-from coordinator_common.service_rules import (
+from coordinator_common.services.service_rules import (
     NOTE_SIZE_MAX,
     OPERATORS_STATUSES,
     PORTS_MAX,

@@ -41,7 +41,7 @@ from coordinator.plugins.interface import User
 from coordinator.state.accounts import Need
 from coordinator.state.model import SYSTEM, Access
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.service_rules import CHECKS_MAX, id_fault, service_fault
+from coordinator_common.services.service_rules import CHECKS_MAX, id_fault, service_fault
 
 LOST_S_MAX = 72 * 3600.0
 """A host is removed after its agent was silent for this long, as with Consul's `reconnect_timeout`."""

@@ -23,7 +23,7 @@ from coordinator.gateways.consul.services.requests import (
     too_many_checks,
 )
 from coordinator.plugins.interface import User
-from coordinator_common.service_rules import CHECKS_MAX, RESULTS
+from coordinator_common.services.service_rules import CHECKS_MAX, RESULTS
 
 
 class Registrations:

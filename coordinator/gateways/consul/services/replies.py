@@ -22,7 +22,7 @@ from coordinator.gateways.consul.services.records import (
     own_of,
     weights_of,
 )
-from coordinator_common.service_rules import OPERATORS_STATUSES, RESULTS
+from coordinator_common.services.service_rules import OPERATORS_STATUSES, RESULTS
 
 NODE_ALIVE = HOST_CHECK
 NODE_MAINTENANCE = "_node_maintenance"

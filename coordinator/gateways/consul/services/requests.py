@@ -12,7 +12,7 @@ from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import Definition, NamedPort
-from coordinator_common.service_rules import CHECKS_MAX, PORTS_MAX, label_fault, port_fault
+from coordinator_common.services.service_rules import CHECKS_MAX, PORTS_MAX, label_fault, port_fault
 
 _NONE = Duration(0)
 

@@ -20,7 +20,7 @@ from coordinator_client import (
 )
 from coordinator_client._services.checks import definitions_of
 from coordinator_client._services.instances import result_json
-from coordinator_common.service_reader import parse_result
+from coordinator_common.services.service_reader import parse_result
 
 
 def test_checks_become_the_json_of_the_specification() -> None:

@@ -8,7 +8,7 @@ import pytest
 from coordinator_client import Instance, InstanceState, InvalidArgument, KeyValue
 from coordinator_client._services import instances as layout
 from coordinator_client._services.instances import join_ports
-from coordinator_common.service_reader import split_ports
+from coordinator_common.services.service_reader import split_ports
 
 PLAIN: dict[str, Any] = {"service": "pay", "id": "i-1", "address": "127.0.0.1", "port": 80}
 

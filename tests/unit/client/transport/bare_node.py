@@ -13,6 +13,7 @@ from typing import Protocol, Self
 import uvloop
 
 from coordinator_client._transport import http2_async, http2_sync
+from coordinator_common.certificates.tls import Secured
 from coordinator_common.http2 import (
     Content,
     Counters,
@@ -22,7 +23,6 @@ from coordinator_common.http2 import (
 )
 from coordinator_common.http2.messages import message_prefix
 from coordinator_common.http2.server import ServerConnection
-from coordinator_common.tls import Secured
 
 HEAD = encode_block([(b":status", b"200"), (b"content-type", b"application/grpc")])
 TAIL = encode_block([(b"grpc-status", b"0")])

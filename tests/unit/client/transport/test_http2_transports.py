@@ -24,6 +24,7 @@ from coordinator_client._transport import (
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.http2_async import Http2Transport
 from coordinator_common import dialing
+from coordinator_common.certificates.tls import secured
 from coordinator_common.http2 import (
     Content,
     ErrorCode,
@@ -33,7 +34,6 @@ from coordinator_common.http2 import (
     Reset,
 )
 from coordinator_common.http2.server import ServerConnection
-from coordinator_common.tls import secured
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.loopback import resolve_to
 from tests.support.waiting import wait_until

@@ -15,7 +15,7 @@ from coordinator_client._transport.sockets import (
     reason_of,
 )
 from coordinator_common import dialing
-from coordinator_common.tls import explain, is_distrust, is_unclear
+from coordinator_common.certificates.tls import explain, is_distrust, is_unclear
 from tests.support.loopback import resolve_to
 
 

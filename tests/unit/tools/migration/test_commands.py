@@ -17,7 +17,7 @@ from coordinator.tools.migration.consul_api import Api, Rejected
 from coordinator.tools.migration.ensemble import connected
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.migration.transfer import Options, Transfer
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 from tests.support.ports import NOWHERE
 from tests.support.waiting import until
 from tests.unit.gateways.consul import conftest as consuls

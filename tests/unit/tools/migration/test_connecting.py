@@ -14,7 +14,7 @@ from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe
 from coordinator.tools.migration.command import export_consul, import_consul, side
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.tls_options import tls_for
-from coordinator_common.tls import Tls
+from coordinator_common.certificates.tls import Tls
 from tests.support.ports import NOWHERE
 
 

@@ -26,7 +26,7 @@ from coordinator.tools.certs.folder import CertificateFolder
 from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.setup import checks, folders, members, programs, systemd
 from coordinator_client.pb.cluster_pb2 import Member, MemberListResponse, StatusResponse
-from coordinator_common.revoked import identify_pem
+from coordinator_common.certificates.revoked import identify_pem
 from tests.unit.tools.recovery.stage import write_snapshot
 
 

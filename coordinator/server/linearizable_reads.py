@@ -10,7 +10,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 
 
-class Confirming(asyncio.Protocol):
+class LinearizableReads(asyncio.Protocol):
     """Holds back a client's bytes until this member has applied everything that was committed when they arrived.
 
     Each request in those bytes thus sees up-to-date data. If no majority of members confirms that this member is up to

@@ -180,7 +180,7 @@ An entry such as `put --lease` applies only to the command `put`. An entry such 
 # fmt: on
 
 
-class Habit(NamedTuple):
+class Hint(NamedTuple):
     """An etcd or Consul command or flag from `TABLE`, with its equivalent in Coordinator."""
 
     program: str
@@ -196,33 +196,33 @@ class Habit(NamedTuple):
         return f"Instead of {self.program}'s `{typed}`, use {self.counterpart}."
 
 
-def habits() -> Iterator[Habit]:
+def hints() -> Iterator[Hint]:
     """Yields all commands and flags of the table."""
     for program, rows in TABLE.items():
         for typed, counterpart in rows.items():
             for words in map(str.split, typed.split(", ")):
                 flag = words.pop() if words[-1].startswith("-") else ""
-                yield Habit(program, tuple(words), flag, counterpart)
+                yield Hint(program, tuple(words), flag, counterpart)
 
 
-def for_flag(flag: str, words: Sequence[str]) -> Habit | None:
+def for_flag(flag: str, words: Sequence[str]) -> Hint | None:
     """Returns the table's row for a flag in the command line `words`. As in Consul, one or two dashes are accepted."""
     found = (
         each
-        for each in habits()
+        for each in hints()
         if each.flag and each.flag.lstrip("-") == flag.lstrip("-") and set(each.command) <= {*words}
     )
     return next(found, None)
 
 
-def _for_command(words: Sequence[str], known: int) -> Habit | None:
+def _for_command(words: Sequence[str], known: int) -> Hint | None:
     """Returns the row of `TABLE` whose command matches the most words at the start of `words`, or None.
 
     Click has recognised the first `known` words as a valid command of this program, so a match must have more words.
     """
     found = (
         each
-        for each in habits()
+        for each in hints()
         if not each.flag
         and known < len(each.command)
         and each.command == (*words[: len(each.command)],)
@@ -244,14 +244,14 @@ def _answers(error: click.UsageError, failed: click.Context, arguments: Sequence
     if command or isinstance(error.__cause__ or error, click.NoSuchOption):
         own = _options_of(failed)
         for flag in (word.partition("=")[0] for word in words if word.startswith("-")):
-            if flag not in own and (habit := for_flag(flag, words)):
-                found.append(str(habit))
+            if flag not in own and (hint := for_flag(flag, words)):
+                found.append(str(hint))
             elif f"-{flag}" in own:
                 found.append(f"Instead of `{flag}`, use `-{flag}`.")
     return list(dict.fromkeys(found))
 
 
-class KnowsHabits(click.Group):
+class GroupWithHints(click.Group):
     """A click group that suggests the counterpart from `TABLE` when a user types an etcd or Consul command."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

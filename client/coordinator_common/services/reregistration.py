@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from coordinator_common.service_reader import (
+from coordinator_common.services.service_reader import (
     TTL,
     InstanceState,
     StoredValue,
@@ -25,7 +25,7 @@ from coordinator_common.service_reader import (
     parse_result,
     parse_state,
 )
-from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
+from coordinator_common.services.service_rules import HEALTHY, OPERATORS_STATUSES
 
 VERSIONS_MAX = 100
 """How many past versions of an instance's keys are searched to find what a run wrote earlier."""

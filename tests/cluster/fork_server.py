@@ -28,7 +28,7 @@ from scripts.environment import ROOT
 from tests.support.exits import run_and_end
 
 SETTING = "COORDINATOR_"
-NURSERIES = 2
+FORK_SERVERS = 2
 """The number of processes that fork nodes.
 
 Like separately started programs, they iterate over sets of strings in different orders. No node may depend on the
@@ -36,7 +36,7 @@ order.
 """
 
 _lock = threading.Lock()
-_turns = itertools.cycle(range(NURSERIES))
+_turns = itertools.cycle(range(FORK_SERVERS))
 
 
 def spawn(node: Node, nodes: Sequence[Node], how: Launch) -> tuple[int, str]:
@@ -61,30 +61,30 @@ def start(
         "socket_user": socket_user,
     }
     with _lock:
-        nursery = _nursery(next(_turns))
-        assert nursery.stdin is not None and nursery.stdout is not None
-        nursery.stdin.write(json.dumps(birth).encode() + b"\n")
-        nursery.stdin.flush()
-        pid = nursery.stdout.readline()
+        fork_server = _fork_server(next(_turns))
+        assert fork_server.stdin is not None and fork_server.stdout is not None
+        fork_server.stdin.write(json.dumps(birth).encode() + b"\n")
+        fork_server.stdin.flush()
+        pid = fork_server.stdout.readline()
     if not pid:
         raise ClusterError("the server can't be loaded; see its standard error")
     return int(pid), launch.identity(int(pid))
 
 
 @cache
-def _nursery(number: int) -> subprocess.Popen[bytes]:
+def _fork_server(number: int) -> subprocess.Popen[bytes]:
     """Returns a program that runs `main` until this process ends."""
-    nursery = subprocess.Popen(
-        [sys.executable, "-m", "tests.cluster.nursery"],
+    fork_server = subprocess.Popen(
+        [sys.executable, "-m", "tests.cluster.fork_server"],
         cwd=ROOT,
         env={k: v for k, v in os.environ.items() if not k.startswith(SETTING)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         start_new_session=True,
     )
-    # At exit, close the nursery's standard input, which ends it, and wait for it.
-    atexit.register(nursery.communicate)
-    return nursery
+    # At exit, close the fork server's standard input, which ends it, and wait for it.
+    atexit.register(fork_server.communicate)
+    return fork_server
 
 
 def main() -> None:

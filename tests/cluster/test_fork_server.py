@@ -15,7 +15,7 @@ pytestmark = pytest.mark.full
 KILLED = """
 import os, pathlib, signal, sys
 from coordinator.tools.localcluster import launch
-from tests.cluster import harness, nursery
+from tests.cluster import harness, fork_server
 from tests.faults import census
 
 launch.server_command = lambda: census.COMMAND
@@ -26,7 +26,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
-@pytest.mark.parametrize("spawn", ["nursery.spawn", "launch.spawn"], ids=["forked", "census"])
+@pytest.mark.parametrize("spawn", ["fork_server.spawn", "launch.spawn"], ids=["forked", "census"])
 def test_a_node_ends_with_killed_tests(tmp_path, spawn):
     command = [sys.executable, "-c", KILLED.format(spawn=spawn), tmp_path / "cluster"]
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)

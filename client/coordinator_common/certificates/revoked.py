@@ -13,7 +13,7 @@ from collections.abc import Container
 from dataclasses import dataclass
 from pathlib import Path
 
-from coordinator_common import x509
+from coordinator_common.certificates import x509
 
 ROOT = b"/system/revoked/"
 ID = re.compile(r"[0-9A-F]{1,64}(-[0-9a-f]{16})?")

@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypedDict
 
 import msgspec
 
-from coordinator_common import service_rules as rules
+from coordinator_common.services import service_rules as rules
 from coordinator_common.validation import json_object
 
 TTL = "ttl"

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from coordinator_common.service_rules import ADDRESS_PATTERN, portable_id
+from coordinator_common.services.service_rules import ADDRESS_PATTERN, portable_id
 
 INITIALS = ("starting", "passing", "warning", "critical")
 METHODS = ("GET", "HEAD", "OPTIONS", "POST", "PUT")

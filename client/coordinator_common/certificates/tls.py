@@ -16,11 +16,17 @@ from typing import TYPE_CHECKING, Self
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
-from coordinator_common.chains import Authorities, trust
+from coordinator_common.certificates.chains import Authorities, trust
+from coordinator_common.certificates.reloading import (
+    Certificates,
+    File,
+    Reloads,
+    as_file,
+    readable_authorities,
+)
+from coordinator_common.certificates.x509 import parse_pem
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
 from coordinator_common.logs import log as _log
-from coordinator_common.reloading import Certificates, File, Reloads, as_file, readable_authorities
-from coordinator_common.x509 import parse_pem
 
 if TYPE_CHECKING:
     import grpc

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
-from coordinator_common.chains import Authorities, Chain, as_sent
-from coordinator_common.x509 import Purpose
+from coordinator_common.certificates.chains import Authorities, Chain, as_sent
+from coordinator_common.certificates.x509 import Purpose
 
 RETRY_SHARE = 0.01
 """The fraction of time that may be spent on retrying a failed reload while the files look unchanged."""

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from coordctl.commands import root
 from coordinator.cli import main
-from coordinator_common.habits import TABLE, habits
+from coordinator_common.command_hints import TABLE, hints
 
 PROGRAMS = {"coordctl": root, "coordinator": main}
 
@@ -112,5 +112,5 @@ def test_every_counterpart_exists() -> None:
 
 
 def test_no_row_hides_another() -> None:
-    typed = [(each.command, each.flag.lstrip("-")) for each in habits()]
+    typed = [(each.command, each.flag.lstrip("-")) for each in hints()]
     assert len(typed) == len(set(typed))

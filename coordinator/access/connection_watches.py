@@ -19,7 +19,7 @@ def user_changed() -> RequestError:
     return RequestError(Status.ABORTED, USER_CHANGED, "the connection has another user now")
 
 
-class Opened:
+class ConnectionWatches:
     """The open watches and subscriptions of one connection. Items are held weakly, so unused items drop out."""
 
     def __init__(self) -> None:

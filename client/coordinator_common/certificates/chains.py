@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from coordinator_common.x509 import Certificate, Purpose
+from coordinator_common.certificates.x509 import Certificate, Purpose
 
 LENGTH_MAX = 16
 """The maximum length of a chain, and the maximum number of a peer's certificates that are used to build it."""
