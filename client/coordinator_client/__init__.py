@@ -11,7 +11,7 @@
 import importlib.util
 import typing
 
-from coordinator_client import _moved, _names
+from coordinator_client import _names
 from coordinator_common import lazy as _lazy
 
 if typing.TYPE_CHECKING:
@@ -27,6 +27,3 @@ else:
         if name in __all__ or importlib.util.find_spec(f"{__name__}.{name}") is None:
             return _get(name)
         return importlib.import_module(f"{__name__}.{name}")
-
-
-_moved.install()

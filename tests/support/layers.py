@@ -392,14 +392,14 @@ CLIENT_PACKAGES = {
 """The packages in `client/`. Those of the library are named without `coordinator_client.`; see `in_client`."""
 
 CLIENT_CORE = {
-    "": "_blocking _moved _names _process _transport _version aio errors",
+    "": "_blocking _names _process _transport _version aio errors",
     "_async.": "blocks callbacks check_reporter cleanup cluster_identity connection deadline discovery expiring "
     "keepalive keepalive_pool keepalive_search keys live_view login numbered_writes pacing proxies registration "
     "session single_flight token_renewal txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "coordinator_common.": "dialing greetings grpc_options key_ttl lazy logs mixed_clusters names prefixes printing "
-    "refusals schemes sizes statuses validation",
+    "coordinator_common.": "_moved dialing greetings grpc_options key_ttl lazy logs mixed_clusters names prefixes "
+    "printing refusals schemes sizes statuses validation",
     "coordinator_common.certificates.": "chains reloading tls x509",
     "coordinator_common.services.": "reregistration service_reader service_rules",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "

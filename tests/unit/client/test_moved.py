@@ -39,6 +39,17 @@ def test_each_released_path_gives_the_one_module():
         assert module.__name__.endswith(name.rpartition(".")[2]) or name == "model", name
 
 
+def test_released_paths_of_the_common_package_work_as_a_first_import():
+    program = """
+from coordinator_common.tls import Tls
+from coordinator_common import chains, check_definitions, habits, reloading, revoked
+from coordinator_common import runs, service_reader, service_rules, x509
+import coordinator_client._shared.runs
+assert Tls is coordinator_client.Tls and runs is coordinator_client._shared.runs
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
 def test_the_former_shared_package_is_the_common_one():
     for found in pkgutil.walk_packages(coordinator_common.__path__, "coordinator_common."):
         former = found.name.replace("coordinator_common", "coordinator_client._shared")

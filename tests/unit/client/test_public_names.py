@@ -86,8 +86,9 @@ import sys
 import coordinator_client.pb.kv_pb2
 import coordinator_client.testing.plugin  # pytest does that in every run
 private = {name.partition(".")[2] for name in sys.modules if name.startswith("coordinator_client._")}
-assert private == {"_moved", "_names", "_process", "_process.isolation"}
-assert [name for name in sys.modules if name.startswith("coordinator_common.")] == ["coordinator_common.lazy"]
+assert private == {"_names", "_process", "_process.isolation"}
+common = {name.partition(".")[2] for name in sys.modules if name.startswith("coordinator_common.")}
+assert common == {"_moved", "lazy"}
 assert coordinator_client.testing.nodes.Nodes is coordinator_client.testing.Nodes
 import coordinator_client
 assert "connect" in dir(coordinator_client)

@@ -11,9 +11,7 @@ from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 
-PACKAGE = "coordinator_client"
-
-MOVED = {
+CLIENT = {
     "_shared": "coordinator_common",
     "balancing": "._services.balancing",
     "cached_keys": "._model.cached_keys",
@@ -69,6 +67,22 @@ A new name that begins with a dot is relative to `coordinator_client`. The modul
 the package, unless they are listed separately.
 """
 
+COMMON = {
+    "chains": ".certificates.chains",
+    "check_definitions": ".services.check_definitions",
+    "habits": ".command_hints",
+    "reloading": ".certificates.reloading",
+    "revoked": ".certificates.revoked",
+    "runs": ".services.reregistration",
+    "service_reader": ".services.service_reader",
+    "service_rules": ".services.service_rules",
+    "tls": ".certificates.tls",
+    "x509": ".certificates.x509",
+}
+"""The same for old names below `coordinator_common`."""
+
+TABLES = {"coordinator_client": CLIENT, "coordinator_common": COMMON}
+
 KEPT = "coordinator_client.cli"
 """The one old name that still exists as a file. Only its submodules have moved."""
 
@@ -79,14 +93,13 @@ class MovedModules:
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if not name.startswith(f"{PACKAGE}.") or name == KEPT:
-            return None
-        old_name = name.removeprefix(f"{PACKAGE}.")
+        package, _, old_name = name.partition(".")
         first, dot, rest = old_name.partition(".")
-        if first not in MOVED:
+        table = TABLES.get(package, {})
+        if first not in table or name == KEPT:
             return None
         new_name = importlib.util.resolve_name(
-            MOVED.get(old_name, f"{MOVED[first]}{dot}{rest}"), PACKAGE
+            table.get(old_name, f"{table[first]}{dot}{rest}"), package
         )
         if (moved := importlib.util.find_spec(new_name)) is None:
             return None
