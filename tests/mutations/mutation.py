@@ -6,7 +6,6 @@ import contextlib
 import functools
 import itertools
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -16,6 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pytest import ExitCode
+
+from tests.support import last_test
 
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 360
@@ -88,7 +89,9 @@ class Run(NamedTuple):
     """The result of pytest. `status` is None if it had to be killed."""
 
     status: int | None
-    stdout: str
+    last_test: str
+    """The record of tests/support/last_test.py."""
+    stdout: str = ""
     stderr: str = ""
 
     @property
@@ -102,10 +105,8 @@ class Run(NamedTuple):
         The exit status doesn't tell: pytest waits for the threads that a failed test leaves behind, and
         tests/conftest.py ends the process if a test ignores its timeout.
         """
-        if found := re.search(r"^(tests/\S+::.+) FAILED$", self.stdout, re.MULTILINE):
-            return found[1]
-        stuck = re.search(r"^(tests/\S+::.+) (PASSED)?\Z", self.stdout, re.MULTILINE)
-        return stuck[1] if stuck and "Timeout (" in self.stderr else None
+        event, _, test = self.last_test.partition(" ")
+        return test if event == "failed" or (test and "Timeout (" in self.stderr) else None
 
 
 @contextlib.contextmanager
@@ -126,21 +127,22 @@ def _applied(mutation: Mutation, folder: Path) -> Iterator[None]:
 
 
 def _run_tests(folder: Path, timeout_s: float, *selection: str) -> Run:
-    command = [sys.executable, "-m", "pytest", "-v", "-x", f"--timeout={timeout_s}", "--tb=line"]
-    command += ["--hypothesis-profile=mutations", "-o", "console_output_style=classic"]
-    command += ["--color=no", "-p", "no:cacheprovider", "-p", "no:xdist", *selection]
+    command = [sys.executable, "-m", "pytest", "-q", "-x", f"--timeout={timeout_s}", "--tb=line"]
+    command += ["--hypothesis-profile=mutations", "-p", "tests.support.last_test"]
+    command += ["-p", "no:cacheprovider", "-p", "no:xdist", *selection]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     # The virtual environment points to the repository. PYTHONPATH makes the tests, and the processes that they start,
     # import the mutated copy instead.
     environment["PYTHONPATH"] = f"{folder}{os.pathsep}{folder / 'client'}"
+    (record := folder / last_test.FILE.relative_to(ROOT)).write_text("")
     try:
         result = subprocess.run(
             command, cwd=folder, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S
         )
     except subprocess.TimeoutExpired as expired:
-        return Run(None, (expired.stdout or b"").decode(errors="replace"))
-    return Run(result.returncode, result.stdout, result.stderr)
+        return Run(None, record.read_text(), (expired.stdout or b"").decode(errors="replace"))
+    return Run(result.returncode, record.read_text(), result.stdout, result.stderr)
 
 
 _control_run = functools.cache(_run_tests)

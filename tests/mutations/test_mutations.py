@@ -78,20 +78,20 @@ def test_a_missing_text_is_reported() -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "ending", "stderr", "failed"),
+    ("status", "event", "stderr", "failed"),
     [
-        (1, "FAILED\n1 failed", "", True),
-        (1, "ERROR\n1 error", "", False),
-        (None, "FAILED", "", True),
-        (None, "", "", False),
-        (1, "", "Timeout (0:00:45)!", True),
-        (-signal.SIGSEGV, "PASSED", "Timeout (0:00:45)!", True),
-        (-signal.SIGSEGV, "", "", False),
+        (1, "failed", "", True),
+        (1, "began", "", False),
+        (None, "failed", "", True),
+        (None, "began", "", False),
+        (1, "began", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "began", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "began", "", False),
     ],
 )
-def test_only_a_failure_or_a_timeout_can_detect(status, ending, stderr, failed):
-    test = "tests/test_a.py::test_second[a case]"
-    run = Run(status, f"tests/test_a.py::test_first PASSED\n{test} {ending}", stderr)
+def test_only_a_failure_or_a_timeout_can_detect(status, event, stderr, failed):
+    test = "tests/test_a.py::test_it[a case]"
+    run = Run(status, f"{event} {test}", stderr=stderr)
     assert run.failed_test == (test if failed else None)
 
 
