@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from coordinator.agent import address_templates, interfaces
 from coordinator.catalog.instances import pack_address
 from coordinator.errors import ConfigError, NotYet
-from coordinator.net.naming import is_wildcard, split_address
+from coordinator.naming import is_wildcard, split_address
 from coordinator_common.names import NAMES
 
 CONSUL_PORT = 8500

@@ -24,7 +24,7 @@ from coordinator.agent.serving import Address, Places, serve
 from coordinator.agent.sync import Identity
 from coordinator.errors import ConfigError
 from coordinator.gateways.dns.settings import check_domain
-from coordinator.net.naming import is_loopback
+from coordinator.naming import is_loopback
 from coordinator.server import logs
 from coordinator.signals import run_service
 from coordinator_client.errors import InvalidArgument

@@ -34,9 +34,9 @@ from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.naming import is_loopback
 from coordinator.net.datagrams import ReplyingTransport
 from coordinator.net.http.listener import server_log
-from coordinator.net.naming import is_loopback
 from coordinator.server import readiness
 from coordinator.signals import reload_on_sighup
 

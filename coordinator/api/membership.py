@@ -8,7 +8,7 @@ import secrets
 from coordinator.api import render
 from coordinator.consensus.interface import AddLearner, MemberChange, Move, Promote, Remove
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.net.naming import check_name, split_address
+from coordinator.naming import check_name, split_address
 from coordinator.net.rpc import Call, Unary, deadline_of
 from coordinator.node.interface import MemberStatus, Node
 from coordinator_client.pb import cluster_pb2 as pb

@@ -11,7 +11,7 @@ import ipaddress
 import re
 from typing import Any
 
-from coordinator.net.naming import NAME_PATTERN
+from coordinator.naming import NAME_PATTERN
 
 MEMBER_URI = "coordinator://member/"
 

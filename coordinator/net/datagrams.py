@@ -12,7 +12,7 @@ import socket
 import sys
 from typing import Any
 
-from coordinator.net.naming import is_wildcard
+from coordinator.naming import is_wildcard
 
 READS_PER_TURN_MAX = 32
 _SIZE_BYTES_MAX = 65_535

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator_common.names import NAMES, Outcome, all_recent
 
 PROBE_S, POLL_S = 1.0, 0.01

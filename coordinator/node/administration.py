@@ -23,7 +23,7 @@ from coordinator.consensus.interface import (
     Role,
 )
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.net.naming import check_name, split_address
+from coordinator.naming import check_name, split_address
 from coordinator.node.messages import (
     AdministrationReply,
     ChangeMembers,

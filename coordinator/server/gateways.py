@@ -17,7 +17,7 @@ from coordinator.plugins.interface import Gateway
 GATEWAYS = (
     Gateway("etcd", "coordinator.gateways.etcd.gateway"),
     Gateway("HTTP API", "coordinator.gateways.rest.gateway"),
-    Gateway("subtrees", "coordinator.subtrees.gateway"),
+    Gateway("subtrees", "coordinator.gateways.subtrees.gateway"),
     Gateway("dashboard", "coordinator.gateways.dashboard.pages"),
     Gateway("metrics", "coordinator.gateways.metrics.gateway"),
     Gateway("Redis clients", "coordinator.gateways.redis.gateway", RedisSettings, "redis_address"),

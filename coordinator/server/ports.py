@@ -13,11 +13,11 @@ from typing import Any, cast
 from coordinator.access.control import AccessControl
 from coordinator.errors import RequestError, listen_error
 from coordinator.limit_log import Excess, report_closed
+from coordinator.naming import split_address
 from coordinator.net.acceptor import Acceptor
 from coordinator.net.datagrams import ReplyingTransport
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import listen
-from coordinator.net.naming import split_address
 from coordinator.net.rpc import CLIENT
 from coordinator.plugins.interface import Caller
 from coordinator.server.callers import Client

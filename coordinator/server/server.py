@@ -35,12 +35,12 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError, Status
 from coordinator.metrics.measures import Measures
 from coordinator.metrics.memory import memory_limit_bytes
+from coordinator.naming import split_address
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.lookups import Lookups
-from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import FOUNDER, JOINED, OLDER
 from coordinator.plugins.interface import Gateway

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import NAME_PATTERN, NAME_RULE, reachable
+from coordinator.naming import NAME_PATTERN, NAME_RULE, reachable
 from coordinator.settings.fields import (
     Section,
     Setting,

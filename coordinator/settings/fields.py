@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import is_wildcard, split_address
+from coordinator.naming import is_wildcard, split_address
 
 if TYPE_CHECKING:
     from coordinator.settings.core import Settings

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import is_loopback
+from coordinator.naming import is_loopback
 from coordinator.settings.core import CORE, Settings
 from coordinator.settings.fields import (
     TABLES,

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from coordinator.access.flag_switches import removes_switch
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.consul.account_texts import TEXTS, is_missing
 from coordinator.http_framework import many_keys
+from coordinator.node.serving.account_texts import TEXTS, is_missing
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

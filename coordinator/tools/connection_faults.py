@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.tools.tls_options import SERVER_NAMES, prefix_of, variables_for_tls
 from coordinator_common.certificates.tls import Tls, fault_of_own_certificate, secured
 from coordinator_common.dialing import connect

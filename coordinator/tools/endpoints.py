@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
 from coordinator_common.certificates.tls import explain, secured

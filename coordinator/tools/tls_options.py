@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator_common.certificates.reloading import as_file
 from coordinator_common.certificates.tls import Tls
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator_client import CoordinatorError, connect
 from tests.support import imports
 from tests.support.bridging import bridging

@@ -9,7 +9,7 @@ import socketserver
 import threading
 from collections.abc import Iterator, Sequence
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from tests.support.ports import find_free_ports
 
 

@@ -13,7 +13,7 @@ import dns.query
 import dns.rcode
 import pytest
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from tests.consul.comparison import Pair
 from tests.consul.servers import real_consul
 from tests.support.waiting import wait_until

@@ -32,7 +32,7 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors thresholds settings.core net.dead_peers net.naming net.rpc plugins.interface http_framework "
+    "errors thresholds settings.core net.dead_peers naming net.rpc plugins.interface http_framework "
     "net.http.statuses access.stale_refusals access.connection_watches access.user_node access.user_catalog work "
     f"access.flag_switches catalog node.messages state.accounts state.past state.view {NODE}"
 )
@@ -64,7 +64,7 @@ PACKAGES = {
         "msgspec zstandard structlog xxhash coordinator_common.snapshot_format",
     ),
     "node": allow(
-        "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
+        "errors thresholds settings.core metrics.measures naming shares state consensus.disk "
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
         "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions coordinator_common.key_ttl "
@@ -95,7 +95,7 @@ PACKAGES = {
         "coordinator_common.certificates.revoked",
     ),
     "catalog": allow(
-        "audit.entries net.naming node.messages state.former_rights "
+        "audit.entries naming node.messages state.former_rights "
         f"errors settings.core node.sessions.policy state.accounts state.machine state.past state.view work {NODE}",
         "msgspec structlog coordinator_common.validation coordinator_common.diagnosis.facts "
         "coordinator_common.printing",
@@ -105,7 +105,7 @@ PACKAGES = {
         "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
-        "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.sessions.policy node.messages "
+        "errors settings.core net.rpc net.protobuf naming access audit catalog node.sessions.policy node.messages "
         f"state.accounts state.past state.view work {NODE}",
         "coordinator_client.pb google.protobuf msgspec structlog",
     ),
@@ -170,12 +170,15 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "subtrees": allow(
-        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings "
-        f"gateways.consul.account_texts state.consul.sessions {GATEWAY}",
+        f"gateways.consul.settings gateways.zookeeper.settings state.consul.sessions {GATEWAY}",
         "msgspec coordinator_common.printing coordinator_common.subtrees coordinator_client.pb",
     ),
+    "gateways.subtrees": allow(
+        f"api.convert api.render subtrees {GATEWAY}",
+        "coordinator_common.subtrees coordinator_client.pb",
+    ),
     "gateways.rest": allow(
-        "subtrees metrics.measures net.http net.naming access audit gateways.consul.services.records "
+        "subtrees metrics.measures net.http naming access audit gateways.consul.services.records "
         f"state.consul.sessions {GATEWAY}",
         "aiohttp msgspec coordinator_common.held_purposes coordinator_client.errors "
         "coordinator_common.subtrees "
@@ -212,12 +215,12 @@ PACKAGES = {
     ),
     "server": allow(
         "errors settings.core settings.fields metrics.measures net access plugins.interface shares.connections work "
-        f"state.accounts {NODE}",
+        f"naming state.accounts {NODE}",
         "aiohttp prometheus_client structlog coordinator_common.diagnosis.clone",
     ),
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
-        "plugins.interface metrics.memory net node schemas server state work",
+        "naming plugins.interface metrics.memory net node schemas server state work",
         "structlog coordinator_common.diagnosis.facts coordinator_common.diagnosis.memory",
     ),
     "server.revocations": allow(
@@ -230,7 +233,7 @@ PACKAGES = {
     ),
     "server.gateways": allow("plugins gateways features checks.settings", ""),
     "net": allow(
-        "errors certificates work.scheduler",
+        "naming errors certificates work.scheduler",
         "grpc structlog coordinator_common.certificates.x509",
     ),
     "net.rpc": allow("errors settings.core", ""),
@@ -242,21 +245,21 @@ PACKAGES = {
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("thresholds", "coordinator_common.diagnosis.facts"),
     "thresholds": allow("", "coordinator_common.diagnosis.troubles"),
-    "settings.core": allow("errors net.naming settings.fields", "coordinator_common.schemes"),
-    "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),
+    "settings.core": allow("errors naming settings.fields", "coordinator_common.schemes"),
+    "settings": allow("settings.core errors naming", "coordinator_common.configuration.text"),
     "agent": allow(
-        "errors access.browsers catalog checks gateways.consul gateways.dns plugins.interface net.naming "
+        "errors access.browsers catalog checks gateways.consul gateways.dns plugins.interface naming "
         "net.datagrams net.http.listener.server_log net.outbound server.logs server.readiness settings.core "
         "work.process",
         "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
     ),
     "tools": allow("", ""),
     "tools.certs": allow(
-        "errors net.naming certificates tools.endpoints",
+        "errors naming certificates tools.endpoints",
         "click cryptography coordinator_common coordinator_client.pb",
     ),
     "tools.endpoints": allow(
-        "errors net.naming",
+        "errors naming",
         "grpc coordinator_common coordinator_client.errors coordinator_client.pb",
     ),
     "tools.localcluster": allow(
@@ -264,13 +267,13 @@ PACKAGES = {
         "click grpc coordinator_client.pb coordinator_common.standard_streams coordinator_common.certificates.tls",
     ),
     "certificates": allow(
-        "errors net.naming",
+        "errors naming",
         "cryptography msgspec structlog coordinator_common.files.private coordinator_common.certificates.revoked "
         "coordinator_common.certificates.chains coordinator_common.certificates.reloading "
         "coordinator_common.certificates.x509",
     ),
-    "net.naming": allow("", ""),
-    "net.lookups": allow("net.naming", "coordinator_common.names"),
+    "naming": allow("", ""),
+    "net.lookups": allow("naming", "coordinator_common.names"),
     "net.dead_peers": allow("", ""),
     "net.outbound.connector": allow("", "aiohttp yarl"),
     "net.outbound.once": allow("", "aiohttp"),
@@ -282,7 +285,7 @@ PACKAGES = {
         "structlog grpc coordinator_client.pb coordinator_common coordinator_client.errors",
     ),
     "tools.migration": allow(
-        "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
+        "errors naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
         "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
         "catalog.interface tools.cluster_identity tools.connection_faults tools.consul_login",
         "click grpc kazoo msgspec coordinator_common.prefixes "
@@ -290,22 +293,22 @@ PACKAGES = {
         "coordinator_common.services.service_rules",
     ),
     "tools.tls_options": allow(
-        "net.naming",
+        "naming",
         "click coordinator_common.certificates.tls coordinator_common.certificates.reloading",
     ),
     "tools.consul_login": allow("", "click"),
     "tools.connection_faults": allow(
-        "net.naming tools.tls_options",
+        "naming tools.tls_options",
         "coordinator_common.certificates.tls coordinator_common.greetings",
     ),
     "tools.bridge": allow(
-        "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options "
+        "errors naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options "
         "tools.connection_faults tools.consul_login",
         "aiohttp click yarl coordinator_common.printing coordinator_common.services.service_rules "
         "coordinator_common.standard_streams coordinator_common.certificates.tls coordinator_client.errors",
     ),
     "tools.setup": allow(
-        "errors net.naming net.encryption certificates consensus.encryption consensus.folder "
+        "errors naming net.encryption certificates consensus.encryption consensus.folder "
         "features.backups.settings server.bootstrap server.gateways server.logs settings tools.certs tools.endpoints "
         "tools.recovery",
         "click cryptography grpc coordinator_client.errors coordinator_client.pb coordinator_common",

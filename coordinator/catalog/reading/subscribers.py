@@ -24,7 +24,7 @@ from coordinator.audit.entries import host_of
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.instances import DEFINITIONS, ROOT, ROOT_END
 from coordinator.catalog.reading.subscriptions import EVERY
-from coordinator.net.naming import is_loopback
+from coordinator.naming import is_loopback
 from coordinator.node.interface import State, UncheckedNode
 from coordinator.node.messages import SubscriberQuestion, SubscriberReport, SubscriberRow
 from coordinator.state.commands import Selector

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator_common.dialing import connect_async
 from coordinator_common.names import NoAddress
 

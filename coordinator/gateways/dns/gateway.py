@@ -15,7 +15,7 @@ from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zones import Zones
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.plugins.interface import Host
 
 

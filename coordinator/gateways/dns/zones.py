@@ -9,7 +9,7 @@ from coordinator.catalog.instances import pack_address
 from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zone import Zone
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.node.interface import Node
 from coordinator.plugins.interface import Host
 

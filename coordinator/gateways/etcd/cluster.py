@@ -12,7 +12,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import render
 from coordinator.gateways.etcd.errors import EtcdError
 from coordinator.gateways.etcd.pb import cluster_pb2 as pb
-from coordinator.net.naming import check_name, split_address
+from coordinator.naming import check_name, split_address
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.interface import Node
 

@@ -23,8 +23,8 @@ from coordinator.gateways.eureka.registry import Question, Registry
 from coordinator.gateways.eureka.reports import BODY_SIZE_BYTES_MAX, read_number, read_report
 from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.gateways.eureka.statuses import DOWN, STARTING, STATES
+from coordinator.naming import is_loopback
 from coordinator.net.http.statuses import HTTP_STATUS
-from coordinator.net.naming import is_loopback
 from coordinator.plugins.interface import Caller, Host, Site, User
 from coordinator.state.commands import DeleteRange, Selector
 from coordinator.state.model import SYSTEM, Access

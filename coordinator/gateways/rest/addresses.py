@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import PREFIX, Endpoint
-from coordinator.net.naming import reachable
+from coordinator.naming import reachable
 from coordinator.plugins.interface import Host
 
 _PATHS = {

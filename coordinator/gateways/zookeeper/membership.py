@@ -11,7 +11,7 @@ from coordinator.consensus.interface import AddLearner, MemberChange, Move, Peer
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper.protocol import Error, Refusal
 from coordinator.gateways.zookeeper.requests import Reconfig
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 
 LIST_SIZE_BYTES_MAX = 16 << 10
 SERVER_ID_MAX = (1 << 31) - 1

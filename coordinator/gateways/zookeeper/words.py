@@ -16,7 +16,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import membership
 from coordinator.gateways.zookeeper.protocol import COMPATIBLE_VERSION, Op
 from coordinator.metrics.measures import Histogram
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.plugins.interface import Caller
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 import click
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.signals import reload_on_sighup, run_service
 from coordinator.tools.bridge.cleaner import Cleaner, clean
 from coordinator.tools.bridge.consul import Consul

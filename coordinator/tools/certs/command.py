@@ -11,7 +11,7 @@ import click
 
 from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
-from coordinator.net.naming import check_name
+from coordinator.naming import check_name
 from coordinator.tools.certs.folder import (
     AUTHORITY,
     AUTHORITY_DAYS,

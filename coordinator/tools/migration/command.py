@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe, Wire
 from coordinator.tools.consul_login import consul_headers, token_headers

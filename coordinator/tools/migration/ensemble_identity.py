@@ -14,7 +14,7 @@ from typing import NamedTuple
 from kazoo.protocol.connection import AUTH_XID
 from kazoo.protocol.serialization import Auth, Connect
 
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.tools.cluster_identity import mixed
 from coordinator.tools.migration.ensemble import RacingHandler, login_refused
 from coordinator.tools.migration.systems import StoreError

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from coordinator.certificates.names import check_host
 from coordinator.errors import ConfigError
-from coordinator.net.naming import check_name, is_loopback, is_wildcard
+from coordinator.naming import check_name, is_loopback, is_wildcard
 from coordinator.tools.certs.authority import Authority, Use, create_authority
 from coordinator.tools.certs.folder import (
     ADMIN,

@@ -13,7 +13,7 @@ import grpc
 from cryptography import x509
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import is_wildcard, split_address
+from coordinator.naming import is_wildcard, split_address
 from coordinator.settings.core import Member, Settings
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from coordinator.errors import ConfigError
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.settings.core import Member
 from coordinator.tools.certs.authority import Use, describe
 from coordinator.tools.certs.folder import (

@@ -22,7 +22,7 @@ from coordinator.consensus.interface import Role
 from coordinator.errors import ConfigError, FatalError
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_pb2
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.node.interface import AlarmKind
 from coordinator.server import server as server_module
 from coordinator.server.bootstrap import find_initial_cluster

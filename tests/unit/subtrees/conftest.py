@@ -18,13 +18,13 @@ from coordinator.api.services import native_services_for_users
 from coordinator.consensus.member_set import MemberSet
 from coordinator.consensus.snapshots import Description, _Encoder
 from coordinator.errors import RequestError
+from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, VERSION, Access, Acl, Identity, Permission
 from coordinator.state.results import Failure, ZnodeError
 from coordinator.state.view import prefix_end, with_prefix
 from coordinator.state.znodes.acls import OPEN
-from coordinator.subtrees.gateway import SubtreeService
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed
 from tests.support.hosts import grpc_server

@@ -11,11 +11,11 @@ import pytest
 from coordctl.subtrees import mover
 from coordctl.subtrees.sources import WRITE, Cluster
 from coordinator.errors import Status
+from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.schemas.prover import Prover
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.znodes.acls import OPEN
-from coordinator.subtrees.gateway import SubtreeService
 from coordinator_client import errors
 from tests.support.bus import Bus
 from tests.unit.subtrees.conftest import ANNS

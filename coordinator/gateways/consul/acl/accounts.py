@@ -20,7 +20,6 @@ from coordinator.access import replacements
 from coordinator.access.account_changes import change_accounts
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl.permissions import of_management, require_additive
 from coordinator.gateways.consul.acl.templates import (
     IDENTITY,
@@ -34,6 +33,7 @@ from coordinator.gateways.consul.acl.templates import (
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.errors import ConsulError, translated
+from coordinator.node.serving.account_texts import TEXTS
 from coordinator.node.serving.failures import error_of
 from coordinator.state.accounts import ROOT, Accounts
 from coordinator.state.commands import (

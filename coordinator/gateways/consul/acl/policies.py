@@ -10,7 +10,6 @@ from aiohttp import web
 from coordinator.access import replacements
 from coordinator.access.api_tokens import DESCRIPTION_SIZE_BYTES_MAX
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl import accounts as mapped
 from coordinator.gateways.consul.acl.accounts import NAME, POLICY, ROLE, Holder, Link
 from coordinator.gateways.consul.acl.permissions import AGENTS, permissions_of, require_additive
@@ -18,6 +17,7 @@ from coordinator.gateways.consul.blocking import Answer, LongList
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
+from coordinator.node.serving.account_texts import TEXTS
 from coordinator.state.accounts import ROOT
 from coordinator.state.commands import (
     UNREADABLE,

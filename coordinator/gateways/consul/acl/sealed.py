@@ -11,8 +11,8 @@ import hashlib
 
 from coordinator.access import replacements
 from coordinator.access.user_node import UserNode
-from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl.accounts import change_if_needed, delete_texts
+from coordinator.node.serving.account_texts import TEXTS
 from coordinator.state.commands import (
     DeleteRole,
     SetPermissions,

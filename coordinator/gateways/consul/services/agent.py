@@ -26,7 +26,7 @@ from coordinator.gateways.consul.services.directory import Listing, records_of
 from coordinator.gateways.consul.services.queries import array, filter_of, mapping, named
 from coordinator.gateways.consul.services.records import INTERFACE, full_id, own_of
 from coordinator.gateways.consul.status import leader_of
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.plugins.interface import User
 from coordinator.state.commands import Range, Selector
 

@@ -19,7 +19,7 @@ from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of, representative
-from coordinator.net.naming import split_address
+from coordinator.naming import split_address
 from coordinator.state.commands import Selector
 
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.net.naming import ADDRESS_LENGTH_MAX, check_name, split_address
+from coordinator.naming import ADDRESS_LENGTH_MAX, check_name, split_address
 
 
 @pytest.mark.parametrize("name", ["n1", "a", "A.b-c_d", "0", "n" * 63])

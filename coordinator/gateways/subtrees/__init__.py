@@ -1,0 +1,1 @@
+"""Serves `coordinator.subtrees` over gRPC."""
