@@ -6,8 +6,6 @@ from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.ownership import author_at
-from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.interface import State
 from coordinator.node.serving.znode_writes import mount
 from coordinator.plugins.interface import Host
@@ -31,13 +29,14 @@ class Store:
     It checks no rights, because copying a key also needs facts about its parent keys, which the user may not read.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(
+        self, host: Host, znode_prefix: str, curator_path: str, consul_prefix: str
+    ) -> None:
         self.acting_as = host.acting_as
         self._node = host.acting_as(SYSTEM).node
-        zookeeper = host.settings.of(ZooKeeperSettings)
-        self._setting = zookeeper.zookeeper_prefix.encode()
-        self._curator = self._setting + f"{zookeeper.zookeeper_services_path or '/'}/".encode()
-        self.consul_prefix = host.settings.of(ConsulSettings).consul_prefix.encode()
+        self._setting = znode_prefix.encode()
+        self._curator = self._setting + f"{curator_path or '/'}/".encode()
+        self.consul_prefix = consul_prefix.encode()
 
     @property
     def state(self) -> State:

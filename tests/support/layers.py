@@ -170,16 +170,16 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "subtrees": allow(
-        f"gateways.consul.settings gateways.zookeeper.settings state.consul.sessions {GATEWAY}",
+        f"state.consul.sessions {GATEWAY}",
         "msgspec coordinator_common.printing coordinator_common.subtrees coordinator_client.pb",
     ),
     "gateways.subtrees": allow(
-        f"api.convert api.render subtrees {GATEWAY}",
+        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings subtrees {GATEWAY}",
         "coordinator_common.subtrees coordinator_client.pb",
     ),
     "gateways.rest": allow(
         "subtrees metrics.measures net.http naming access audit gateways.consul.services.records "
-        f"state.consul.sessions {GATEWAY}",
+        f"gateways.subtrees state.consul.sessions {GATEWAY}",
         "aiohttp msgspec coordinator_common.held_purposes coordinator_client.errors "
         "coordinator_common.subtrees "
         "coordinator_common.configuration.text coordinator_common.files.json_text",

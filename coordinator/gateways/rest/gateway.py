@@ -31,10 +31,10 @@ from coordinator.gateways.rest.locks import LockReader
 from coordinator.gateways.rest.machines import MachineApi
 from coordinator.gateways.rest.overview import Tables
 from coordinator.gateways.rest.search import Search
+from coordinator.gateways.subtrees.gateway import store_of
 from coordinator.http_framework.json_api import JsonApi
 from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
-from coordinator.subtrees.store import Store
 
 ENDPOINTS = (
     *accounts.ENDPOINTS,
@@ -69,5 +69,5 @@ def setup(host: Host) -> None:
     api.add(HoldApi(Holds(system)).endpoints)
     for kind in (Tables, sessions.SessionReader):
         api.add(kind(host.acting_as(SYSTEM)).endpoints)
-    api.add(subtrees.SubtreeApi(host.shared(Store)).endpoints)
+    api.add(subtrees.SubtreeApi(host.shared(store_of)).endpoints)
     api.add(AddressList(host).endpoints)

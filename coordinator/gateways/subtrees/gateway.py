@@ -8,6 +8,8 @@ from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.gateways.consul.settings import ConsulSettings
+from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
 from coordinator.node.serving.requests import check_key, check_key_size
@@ -27,8 +29,16 @@ from coordinator_common.subtrees.messages import item_of, message_of
 
 def setup(host: Host) -> None:
     """Registers the gRPC service behind `coordctl export`, `import`, `cp`, `mv`, `diff` and `undo`."""
-    store = host.shared(Store)
+    store = host.shared(store_of)
     host.grpc(lambda user: [SubtreeService(store, user.node).service()], lambda error, call: error)
+
+
+def store_of(host: Host) -> Store:
+    """Returns a store that knows where the gateways for ZooKeeper and Consul keep their keys."""
+    zookeeper, consul = host.settings.of(ZooKeeperSettings), host.settings.of(ConsulSettings)
+    return Store(
+        host, zookeeper.zookeeper_prefix, zookeeper.zookeeper_services_path, consul.consul_prefix
+    )
 
 
 class SubtreeService:

@@ -4,10 +4,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from coordinator.gateways.subtrees.gateway import store_of
 from coordinator.state import commands as c
 from coordinator.state.consul.sessions import Record, record_key
 from coordinator.state.model import SYSTEM
-from coordinator.subtrees.store import Store
 from coordinator.subtrees.writing import Change, Mode, Plan
 from coordinator_common.subtrees.items import Details, Item
 
@@ -78,7 +78,7 @@ async def write(place, key, existing, item, mode):
         revision = place.state.revision
     details = Details(item.flags, item.lock_index, outlives_session=item.session == CONSUL_SESSION)
     expected = {"exact": revision, "stale": revision + 1}.get(mode)
-    store = Store(place.hosted.host)
+    store = store_of(place.hosted.host)
     options = Mode(overwrite=mode in ("overwrite", "blind"), blind=mode == "blind")
     plan = Plan(store, store.acting_as(SYSTEM).node, options)
     await plan.add([Change(Item(key, item.value, details, item.session), expected=expected)])

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from coordinator.errors import RequestError
+from coordinator.gateways.subtrees.gateway import store_of
 from coordinator.http_framework import many_keys
 from coordinator.state import commands as c
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.model import SYSTEM
 from coordinator.state.znodes.acls import OPEN
 from coordinator.subtrees.reading import Reader
-from coordinator.subtrees.store import Store
 from coordinator.subtrees.writing import Change, Mode, Outcome, Plan
 from coordinator_common.subtrees.items import AclEntry, Details, Item, ZnodeDetails
 from coordinator_common.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
@@ -30,12 +30,14 @@ POLICY, TEXT = "consul-policy:p", b"/system/consul/acl/consul-policy:p"
 
 def read(place, key):
     host = place.hosted.host
-    return Reader(host.shared(Store), host.acting_as(SYSTEM).node, 0).page(c.Selector(key)).items[0]
+    return (
+        Reader(host.shared(store_of), host.acting_as(SYSTEM).node, 0).page(c.Selector(key)).items[0]
+    )
 
 
 async def planned(place, *changes, user="", **mode):
     host = place.hosted.host
-    plan = Plan(host.shared(Store), host.acting_as(user).node, Mode(**mode))
+    plan = Plan(host.shared(store_of), host.acting_as(user).node, Mode(**mode))
     await plan.add(changes)
     return plan
 
