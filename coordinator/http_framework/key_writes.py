@@ -7,12 +7,11 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.errors import RequestError, Status
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Reply
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
-from coordinator.http_framework.many_keys import ATTEMPTS_MAX, unchanged_since
+from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed, unchanged_since
 from coordinator.http_framework.selection import one_key
 from coordinator.http_framework.values import Id, session_of
 from coordinator.node.serving.failures import error_of
@@ -182,6 +181,4 @@ async def _write_if(
         (now,) = result.responses
         assert isinstance(now, RangeResult)
         expected = now.kvs[0].mod_revision if now.kvs else 0
-    raise RequestError(
-        Status.ABORTED, "KEY_CHANGED", "others keep changing the key; try again", {"applied": "no"}
-    )
+    raise keys_changed("key")

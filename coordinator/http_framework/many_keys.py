@@ -111,8 +111,11 @@ def keeping_session(node: UserNode, op: OpT) -> OpT:
     return op
 
 
-def keys_changed() -> RequestError:
+def keys_changed(what: str = "keys") -> RequestError:
     """Returns the error for a write that has conflicted with concurrent writes in all its attempts."""
     return RequestError(
-        Status.ABORTED, "KEY_CHANGED", "others keep changing the keys; try again", {"applied": "no"}
+        Status.ABORTED,
+        "KEY_CHANGED",
+        f"others keep changing the {what}; try again",
+        {"applied": "no"},
     )

@@ -51,6 +51,7 @@ from coordinator.http_framework.many_keys import (
     ATTEMPTS_MAX,
     check_size,
     keeping_session,
+    keys_changed,
     run,
     unchanged_since,
 )
@@ -544,7 +545,7 @@ class FlagApi:
             if reply is not None:
                 break
         else:
-            raise _busy()
+            raise keys_changed("flag")
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
         written.switched_off = kept.stays_off or UNSET
         written.dropped = list(kept.dropped) or UNSET
@@ -645,7 +646,7 @@ class FlagApi:
                     gets=switch.who_gets(definition),
                 )
                 return Reply(document, headers={"ETag": f'"{written}"'})
-        raise _busy()
+        raise keys_changed("flag")
 
     async def _replacing(self, call: HttpCall, name: str, value: bytes) -> Replacement:
         """Adjusts a new definition so that a switched-off flag stays off, and a stopped schedule stays stopped.
@@ -712,7 +713,7 @@ class FlagApi:
             if written is not None:
                 log.info("changed a rollout", flag=stored.name, percent=0, reason=fault)
                 return MetricsReply(revision=written, stopped=fault)
-        raise _busy()
+        raise keys_changed("flag")
 
     async def _find(self, call: HttpCall, key: str) -> StoredFlag:
         """Returns a flag. Raises RequestError."""
@@ -816,7 +817,7 @@ class FlagApi:
             if (revision := await run(call.node, txn)) is not None:
                 break
         else:
-            raise _busy()
+            raise keys_changed("flag")
         return ImportedFlags(
             revision=revision,
             written=len(puts),
@@ -882,12 +883,6 @@ def _attempts(call: HttpCall) -> Iterator[None]:
     deadline_s = call.deadline_s()
     while asyncio.get_running_loop().time() < deadline_s:
         yield
-
-
-def _busy() -> RequestError:
-    return RequestError(
-        Status.ABORTED, "KEY_CHANGED", "others keep changing the flag; try again", {"applied": "no"}
-    )
 
 
 async def _reduced(
