@@ -226,18 +226,18 @@ class MemberNode:
         self._space = Space(consensus, state, me, limits, setup.disk_free, self.freshness.update)
         self._proposals = Proposals(
             consensus,
-            me,
-            limits,
-            self._refuses_growth,
-            lambda: state.version,
-            self.measures,
-            None
+            member_id=me,
+            limits=limits,
+            no_space=self._refuses_growth,
+            version=lambda: state.version,
+            measures=self.measures,
+            prove=None
             if (prove := setup.prove) is None
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
-            self.shares,
-            self._write_admission.needs_space,
-            clock.now_s,
-            lambda: clock.awaits_answers() or self._upkeep.waits_for_clocks(),
+            shares=self.shares,
+            needs_space=self._write_admission.needs_space,
+            now_s=clock.now_s,
+            opening_waits=lambda: clock.awaits_answers() or self._upkeep.waits_for_clocks(),
         )
         self._sessions = sessions = SessionManager(
             self,

@@ -112,6 +112,7 @@ class Proposals:
     def __init__(
         self,
         consensus: Consensus,
+        *,
         member_id: int,
         limits: Limits,
         no_space: Callable[[], str],
