@@ -13,7 +13,13 @@ from coordinator_common import validation
 Function = TypeVar("Function", bound=Callable[..., Any])
 Class = TypeVar("Class", bound=type[Any])
 
-FORMER: Any = ...
+
+class _Former:
+    def __repr__(self) -> str:
+        return "<alias of the argument with _s>"
+
+
+FORMER: Any = _Former()
 """The default value for a parameter that has the former name of a duration, such as `ttl`.
 
 Such a parameter is only in the signature so that type checkers accept the former name.
