@@ -407,3 +407,33 @@ def test_the_distributions_fit_together() -> None:
             ),
         ]
     )
+
+
+def complain_about_copies(pattern: str, allowed: dict[str, int], advice: str) -> list[str]:
+    """Compares how often each file of server and client matches a pattern with how often it may."""
+    return [
+        f"{source.name}: has {found}, but should have {allowed.get(source.name, 0)} of these: {advice}"
+        for source in sources()
+        if source.name.startswith(("coordinator/", "client/"))
+        if len(found := re.findall(pattern, source.text)) != allowed.get(source.name, 0)
+    ]
+
+
+RENAMES = {
+    "client/coordinator_common/files/private.py": 1,
+    "coordinator/audit/files.py": 1,  # It rotates logs.
+    "coordinator/consensus/disk.py": 1,  # The simulation replaces each of its operations.
+    "coordinator/tools/certs/folder.py": 3,  # It writes both key and certificate before it renames either.
+    "coordinator/tools/certs/replacement.py": 1,  # It moves a finished key.
+    "coordinator/tools/recovery/salvage.py": 1,  # It moves a finished snapshot.
+    "coordinator/tools/setup/change.py": 6,  # It runs with only the standard library.
+    "coordinator/tools/setup/folders.py": 1,  # It renames a folder.
+    "coordinator/tools/setup/membership.py": 2,  # It renames a folder, and moves a certificate aside.
+    "coordinator/tools/setup/systemd.py": 1,  # It moves a folder aside.
+}
+
+
+def test_one_module_writes_files_atomically() -> None:
+    # `Path.replace` differs from `str.replace` in having one argument.
+    pattern = r"os\.(?:replace|renames?|link)\b(?!`)|shutil\.move|\.(?<!table\.)(?:replace|rename)\([^,=()]+\)(?!\")"
+    report(complain_about_copies(pattern, RENAMES, "use coordinator_common/files/private.py"))

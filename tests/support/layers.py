@@ -264,7 +264,8 @@ PACKAGES = {
     ),
     "tools.localcluster": allow(
         "errors certificates tools.certs server.gateways settings",
-        "click grpc coordinator_client.pb coordinator_common.standard_streams coordinator_common.certificates.tls",
+        "click grpc coordinator_client.pb coordinator_common.files.private "
+        "coordinator_common.standard_streams coordinator_common.certificates.tls",
     ),
     "certificates": allow(
         "errors naming",
@@ -315,7 +316,7 @@ PACKAGES = {
     ),
     "tools.recovery.regain_root": allow(
         "errors access.logins consensus.folder server.regain_root settings.core state.accounts",
-        "click msgspec coordinator_common.printing",
+        "click msgspec coordinator_common.files.private coordinator_common.printing",
     ),
     "tools.recovery": allow(
         "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 from pathlib import Path
 
 from coordinator_client._model import values as model
@@ -60,11 +59,7 @@ class IncomingSnapshot:
         if not whole or self._tail != _TRAILER_MAGIC + self._digest.digest():
             self.discard()
             raise SnapshotDamaged("the received snapshot is damaged: save it again")
-        self._file.flush()
-        os.fsync(self._file.fileno())
-        self._file.close()
-        os.replace(self._temporary, self._path)
-        private.sync_folder(self._path.parent)
+        private.put_in_place(self._file, self._path)
         about = self._about
         return model.SavedSnapshot(
             str(self._path),

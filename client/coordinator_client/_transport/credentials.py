@@ -6,7 +6,6 @@ endpoints for which it was issued. So a token is never sent to another cluster.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import json
 import os
@@ -199,18 +198,9 @@ class StoredTokens:
 
     def _write(self, path: Path, entries: dict[str, Any]) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # `mkstemp` makes a file that only its owner can read.
         with lazy.importing():
-            import tempfile
-        number, name = tempfile.mkstemp(dir=path.parent, prefix=path.name)
-        try:
-            with open(number, "w", encoding="utf-8") as file:
-                json.dump({"version": VERSION, "endpoints": entries}, file)
-            os.replace(name, path)
-        except BaseException:
-            with contextlib.suppress(OSError):
-                os.unlink(name)
-            raise
+            from coordinator_common.files import private
+        private.replace(path, json.dumps({"version": VERSION, "endpoints": entries}).encode())
 
 
 def _path(environment: Mapping[str, str]) -> Path | None:

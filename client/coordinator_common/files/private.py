@@ -1,4 +1,4 @@
-"""Writes files that only their owner can read, even while they are being written.
+"""Writes files atomically. By default only their owner can read them, even while they are being written.
 
 Examples are backups, exports and the client's cache files.
 
@@ -11,13 +11,13 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
 SUFFIX = ".new"
 """The suffix of the temporary file that `replace` writes."""
+OWNER_ONLY = 0o600
 
 
 def check_target(path: Path) -> None:
@@ -26,46 +26,54 @@ def check_target(path: Path) -> None:
         raise OSError(errno.EINVAL, "it exists, and is no regular file", str(path))
 
 
-def create(path: Path) -> BinaryIO:
-    """Returns a new, empty file, in place of any file or link with this name. Raises OSError."""
+def create(path: Path, mode: int = OWNER_ONLY) -> BinaryIO:
+    """Returns a new, empty file, in place of any file or link with this name. The umask applies. Raises OSError."""
     path.unlink(missing_ok=True)
-    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode))
 
 
-def replace(path: Path, content: bytes, *, durable: bool = True) -> None:
+def replace(path: Path, content: bytes, *, mode: int = OWNER_ONLY, durable: bool = True) -> None:
     """Writes a file atomically; if `durable`, it is on disk afterwards. Raises OSError."""
-    with replacing(path, durable=durable) as file:
+    with replacing(path, mode=mode, durable=durable) as file:
         file.write(content)
 
 
 @contextlib.contextmanager
-def replacing(path: Path, *, durable: bool = True) -> Iterator[BinaryIO]:
+def replacing(path: Path, *, mode: int = OWNER_ONLY, durable: bool = True) -> Iterator[BinaryIO]:
     """Like `replace`, but yields the temporary file, to which the `with` block writes the content."""
-    number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
+    draft = path.parent / f".{path.name}.{os.urandom(4).hex()}{SUFFIX}"
     try:
-        with open(number, "wb") as file:
+        with create(draft, mode) as file:
             yield file
-            if durable:
-                file.flush()
-                os.fsync(number)
-        os.replace(name, path)
+            put_in_place(file, path, durable=durable)
     except BaseException:
         with contextlib.suppress(OSError):
-            os.unlink(name)
+            draft.unlink()
         raise
+
+
+def put_in_place(file: BinaryIO, path: Path, *, durable: bool = True) -> None:
+    """Closes a file from `create`, and renames it to `path`. Raises OSError."""
     if durable:
-        with contextlib.suppress(OSError):  # Some file systems can't sync a folder.
-            sync_folder(path.parent)
+        file.flush()
+        os.fsync(file.fileno())
+    file.close()
+    os.replace(file.name, path)
+    if durable:
+        sync_folder(path.parent)
 
 
 def sync_folder(folder: Path) -> None:
     """Calls fsync on a folder, so that a rename in it survives a crash. Raises OSError.
 
-    Does nothing if opening the folder is not permitted, as on Windows.
+    Does nothing if opening the folder is not permitted, as on Windows, or if the file system can't sync folders.
     """
     with contextlib.suppress(PermissionError):
         number = os.open(folder, os.O_RDONLY)
         try:
             os.fsync(number)
+        except OSError as error:
+            if error.errno in (errno.EIO, errno.ENOSPC, errno.EDQUOT):
+                raise
         finally:
             os.close(number)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from coordinator.certificates.revocation import LIST
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.revoked import identify_pem
+from coordinator_common.files import private
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -84,6 +85,7 @@ class CertificateFolder:
             put = os.replace if replace else _move_new
             put(drafts.key, pair.key)
             put(drafts.certificate, pair.certificate)
+            private.sync_folder(self.path)
         except FileExistsError:
             raise ConfigError(f"{pair.key} or {pair.certificate} was created meanwhile") from None
         except OSError as error:
@@ -162,26 +164,20 @@ def read_file(file: Path) -> bytes:
 
 def write_file(file: Path, content: bytes, mode: int = 0o644) -> None:
     """Replaces a file atomically. Raises ConfigError."""
-    draft = file.with_name(f".{file.name}.new")
     try:
-        _create(draft, content, mode)
-        _keep_owner(draft, file)
-        os.replace(draft, file)
+        with private.replacing(file, mode=mode) as draft:
+            draft.write(content)
+            _keep_owner(Path(draft.name), file)
     except OSError as error:
         raise ConfigError(f"can't write to {file.parent}: {error.strerror}") from None
-    finally:
-        with contextlib.suppress(OSError):
-            draft.unlink()
 
 
 def _create(file: Path, content: bytes, mode: int) -> None:
     """Creates a file with the permissions `mode`, and only then writes its content."""
-    file.unlink(missing_ok=True)
-    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with open(descriptor, "wb") as opened:
+    with private.create(file, mode) as opened:
         opened.write(content)
         opened.flush()
-        os.fsync(descriptor)
+        os.fsync(opened.fileno())
 
 
 def _keep_owner(draft: Path, file: Path) -> None:

@@ -32,6 +32,7 @@ from coordinator.tools.certs.folder import (
 )
 from coordinator_common.diagnosis import authorities
 from coordinator_common.diagnosis.facts import Vitals
+from coordinator_common.files import private
 
 Members = Callable[[], Mapping[str, Vitals]]
 """A function that returns each member's status report, which lists the CAs that it trusts, by member name."""
@@ -188,5 +189,6 @@ def _lists_of(issuers: Sequence[x509.Certificate], file: Path) -> bytes:
 def _change(operation: Callable[..., object], file: Path, *arguments: object) -> None:
     try:
         operation(file, *arguments)
+        private.sync_folder(file.parent)
     except OSError as error:
         raise ConfigError(f"can't change {file}: {error.strerror}") from None

@@ -22,6 +22,7 @@ from pathlib import Path
 
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
+from coordinator_common.files import private
 
 FOLDER_VARIABLE = "COORDINATOR_CLUSTER_DIR"
 CHECKOUT = Path(__file__).resolve().parents[3]
@@ -231,9 +232,7 @@ class Folder:
         self._write("cluster.json", {"nodes": [node.entry for node in self.nodes]})
 
     def _write(self, name: str, content: object) -> None:
-        draft = self.path / f"{name}.new"
-        draft.write_text(json.dumps(content, indent=2) + "\n")
-        os.replace(draft, self.path / name)
+        private.replace(self.path / name, f"{json.dumps(content, indent=2)}\n".encode(), mode=0o666)
 
     @contextlib.contextmanager
     def locked(self, create: bool = False) -> Iterator[None]:

@@ -6,7 +6,6 @@ import contextlib
 import os
 import secrets
 import sys
-import tempfile
 import time
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from coordinator.errors import ConfigError, NotYet
 from coordinator.server.regain_root import REPLY, REQUEST, Reply, Request, take
 from coordinator.settings.core import Limits
 from coordinator.state.accounts import ROOT
+from coordinator_common.files import private
 from coordinator_common.printing import visible
 from coordinator_common.sizes import size_text
 
@@ -88,12 +88,9 @@ def _read_password(user: str) -> str:
 def _ask(data_dir: Path, request: Request) -> Reply:
     """Passes a request to the node through its data folder, and waits for the reply. Raises NotYet or OSError."""
     file, began = data_dir / REQUEST, time.monotonic()
-    with tempfile.NamedTemporaryFile(dir=data_dir, prefix=f".{REQUEST}.") as draft:
+    with private.replacing(file, durable=False) as draft:
         draft.write(msgspec.json.encode(request))
-        draft.flush()
         os.fchown(draft.fileno(), data_dir.stat().st_uid, -1)
-        file.unlink(missing_ok=True)
-        os.link(draft.name, file, follow_symlinks=False)
     try:
         while (waited_s := time.monotonic() - began) < REPLY_S:
             time.sleep(PAUSE_S)
