@@ -6,6 +6,8 @@ import ipaddress
 import re
 import socket
 
+from coordinator_common.addresses import is_host, is_port, split_port
+
 NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 NAME_RULE = "1 to 63 letters, digits, dots, dashes and underscores, the first a letter or a digit"
 ADDRESS_LENGTH_MAX = 300
@@ -20,12 +22,11 @@ def check_name(name: str) -> None:
 
 def split_address(address: str) -> tuple[str, int]:
     """Splits `host:port` or `[IPv6]:port` into host and port. Raises ValueError with a message for users."""
-    host, colon, port = address.rpartition(":")
-    bracketed = host.startswith("[") and host.endswith("]")
-    plain = host[1:-1] if bracketed else host
-    if not colon or not plain or (":" in host and not bracketed) or not _may_be_host(plain):
+    host, port = split_port(address)
+    plain = host[1:-1] if host.startswith("[") and host.endswith("]") else host
+    if not is_host(host) or not 0 < len(plain) <= ADDRESS_LENGTH_MAX or set(plain) & set("[],"):
         raise ValueError(f"{address[:ADDRESS_LENGTH_MAX]!r} is not of the form host:port")
-    if not (port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= 65535):
+    if not is_port(port):
         raise ValueError(
             f"the port in {address[:ADDRESS_LENGTH_MAX]!r} must be a number from 1 to 65535"
         )
@@ -50,14 +51,8 @@ def reachable(bound: str, known: str = "") -> str:
     if not is_wildcard(host):
         return bound
     if known and not is_wildcard(split_address(known)[0]):
-        return f"{known.rpartition(':')[0]}:{port}"
+        return f"{split_port(known)[0]}:{port}"
     return f"{socket.gethostname()}:{port}"
-
-
-def _may_be_host(host: str) -> bool:
-    return len(host) <= ADDRESS_LENGTH_MAX and not any(
-        letter.isspace() or not letter.isprintable() or letter in "/[]," for letter in host
-    )
 
 
 def is_loopback(host: str) -> bool:

@@ -437,3 +437,13 @@ def test_one_module_writes_files_atomically() -> None:
     # `Path.replace` differs from `str.replace` in having one argument.
     pattern = r"os\.(?:replace|renames?|link)\b(?!`)|shutil\.move|\.(?<!table\.)(?:replace|rename)\([^,=()]+\)(?!\")"
     report(complain_about_copies(pattern, RENAMES, "use coordinator_common/files/private.py"))
+
+
+def test_one_module_splits_addresses() -> None:
+    allowed = {
+        "client/coordinator_common/addresses.py": 1,
+        "client/coordinator_client/_process/isolation.py": 1,  # Every run of pytest loads it, so it imports nothing.
+        "coordinator/gateways/consul/acl/methods.py": 1,  # It splits the name of a role.
+    }
+    pattern = r"""\.r(?:partition|split|find|index)\(["']:["']"""
+    report(complain_about_copies(pattern, allowed, "use coordinator_common/addresses.py"))

@@ -25,6 +25,7 @@ from coordinator_client._transport.credentials import (
     USER_VARIABLE,
     has_password,
 )
+from coordinator_common.addresses import host_in, without_schemes
 from coordinator_common.certificates.tls import NOT_CONNECTED, VARIABLES
 from coordinator_common.contexts import (
     CONTEXT_VARIABLE,
@@ -36,7 +37,6 @@ from coordinator_common.contexts import (
 )
 from coordinator_common.names import NAMES, UNANSWERED, UNRESOLVED
 from coordinator_common.printing import visible
-from coordinator_common.schemes import without_schemes
 from coordinator_common.standard_streams import drop_output
 
 TIMEOUT_S_DEFAULT = 5.0
@@ -149,7 +149,7 @@ def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
         isinstance(error, (errors.Unavailable, errors.DeadlineExceeded))
         and UNRESOLVED not in message
     ):
-        hosts = (each.strip().rsplit(":", 1)[0] for each in waited_for.split(","))
+        hosts = (host_in(each.strip()) for each in waited_for.split(","))
         if late := [each for each in hosts if NAMES.is_pending(each) and not NAMES.known(each, 0)]:
             message += f" ({UNRESOLVED} {', '.join(late)}: {UNANSWERED})"
     return name_address(message)

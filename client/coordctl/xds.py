@@ -14,6 +14,7 @@ from coordctl import arguments
 from coordctl.options import options, shared_options, warn
 from coordinator_client._model.calls import parse_urls
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.addresses import host_in, split_port
 from coordinator_common.certificates.tls import Tls, secured
 from coordinator_common.services.service_rules import label_fault
 from coordinator_common.xds import (
@@ -64,7 +65,7 @@ def bootstrap(server: str | None, zone: str | None) -> None:
     if tls and tls.server_name and server is None:
         raise InvalidArgument(
             "gRPC can't be told another name for the nodes' certificates: "
-            f"give --server a name that is in them, such as {tls.server_name}:{endpoints[0].rpartition(':')[2]}"
+            f"give --server a name that is in them, such as {tls.server_name}:{split_port(endpoints[0])[1]}"
         )
     credentials = [_credentials(tls)]
     if (given.user or given.token or given.token_file) and not (tls and tls.cert_file):
@@ -113,6 +114,6 @@ def _uris(endpoints: Sequence[str], *, encrypted: bool) -> Sequence[str]:
 
 def _ip_version(endpoint: str) -> int | None:
     try:
-        return ipaddress.ip_address(endpoint.rpartition(":")[0].strip("[]")).version
+        return ipaddress.ip_address(host_in(endpoint)).version
     except ValueError:
         return None

@@ -74,6 +74,7 @@ COMMON = {
     "reloading": ".certificates.reloading",
     "revoked": ".certificates.revoked",
     "runs": ".services.reregistration",
+    "schemes": ".addresses",
     "service_reader": ".services.service_reader",
     "service_rules": ".services.service_rules",
     "tls": ".certificates.tls",

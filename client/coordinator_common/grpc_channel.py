@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Literal, overload
 
+from coordinator_common.addresses import host_in, split_port
 from coordinator_common.names import NAMES
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def resolved(endpoint: str, options: Options) -> tuple[str, Options]:
     grpcio's own lookup would count against a call's timeout, and its result would be lost with the channel.
     """
     with contextlib.suppress(OSError):
-        NAMES.resolve(_host(endpoint), 0)
+        NAMES.resolve(host_in(endpoint), 0)
     return _pinned(endpoint, options)
 
 
@@ -79,19 +80,15 @@ async def open_resolved_async(
 ) -> grpc.aio.Channel:
     """Does what `open_resolved` does, for asyncio."""
     with contextlib.suppress(OSError):
-        await NAMES.resolve_async(_host(endpoint), 0)
+        await NAMES.resolve_async(host_in(endpoint), 0)
     target, options = _pinned(endpoint, ())
     return open_channel(target, credentials, options, aio=True)
 
 
-def _host(endpoint: str) -> str:
-    return endpoint.rpartition(":")[0].strip("[]")
-
-
 def _pinned(endpoint: str, options: Options) -> tuple[str, Options]:
     """Returns a target with a name's known addresses. Other endpoints, and their errors, are left to grpcio."""
-    hosts = sorted(each.host for each in NAMES.known(_host(endpoint), 0) if not each.scope)
-    port, given = endpoint.rpartition(":")[2], dict(options)
+    hosts = sorted(each.host for each in NAMES.known(host_in(endpoint), 0) if not each.scope)
+    port, given = split_port(endpoint)[1], dict(options)
     if not hosts or not port.isdigit():
         return endpoint, tuple(given.items())
     # The server's certificate is checked against the authority.

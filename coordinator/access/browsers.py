@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
+from coordinator_common.addresses import split_port
 
 PAGE_TOKEN = "X-Coordinator-Page"
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
@@ -94,8 +95,8 @@ def _may_be_browser(headers: Mapping[str, str]) -> bool:
 
 def _name_in(host: str) -> str:
     """Returns the name or address in `name:port`, in lower case."""
-    name, colon, port = host.rpartition(":")
-    if not colon or not port.isdigit():
+    name, port = split_port(host)
+    if ":" not in host or not port.isdigit():
         name = host
     return name.strip("[]").rstrip(".").lower()
 

@@ -28,8 +28,8 @@ from coordinator.naming import is_loopback
 from coordinator.server import logs
 from coordinator.signals import run_service
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.addresses import without_schemes
 from coordinator_common.certificates.tls import CurrentContext, Tls
-from coordinator_common.schemes import without_schemes
 from coordinator_common.services.service_rules import id_fault
 
 DNS_PORT = 53

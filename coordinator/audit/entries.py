@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 import msgspec
 
+from coordinator_common.addresses import host_in
 from coordinator_common.printing import json_line
 
 LOGIN = "login"
@@ -99,7 +100,7 @@ def host_of(peer: str) -> str:
     family, _, address = peer.partition(":")
     if family not in ("ipv4", "ipv6"):
         return peer
-    return unquote(address).rpartition(":")[0].strip("[]")
+    return host_in(unquote(address))
 
 
 def encode_entry(entry: Entry) -> bytes:

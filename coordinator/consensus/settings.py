@@ -9,6 +9,7 @@ from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError
 from coordinator.settings.core import KIB, MIB, Limits, Timing
+from coordinator_common.addresses import split_port
 
 _LIMITS = Limits()
 _TIMING = Timing()
@@ -110,9 +111,9 @@ class EngineSettings:
 
 def split_address(address: str) -> tuple[str, int]:
     """Splits host:port or [ipv6]:port. Raises ConfigError if the address has neither form."""
-    host, colon, port = address.rpartition(":")
+    host, port = split_port(address)
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
-    if not colon or not host or not port.isascii() or not port.isdigit() or int(port) > 65_535:
+    if not host or not port.isascii() or not port.isdigit() or int(port) > 65_535:
         raise ConfigError(f"{address!r} is not an address of the form host:port")
     return host, int(port)

@@ -19,6 +19,7 @@ from coordinator.certificates.files import Renewable
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import Validity
 from coordinator.limit_log import address_of, report_refused_handshake
+from coordinator_common.addresses import split_port
 from coordinator_common.certificates.x509 import parse_pem
 
 if TYPE_CHECKING:
@@ -129,7 +130,7 @@ class Encryption:
         # A certificate whose CA can't be found is refused only if the TLS session was resumed. In a full handshake,
         # grpcio has verified the CA.
         if reason and (resumed or reason != UNKNOWN):
-            report_refused_handshake(peer.rpartition(":")[0], reason)
+            report_refused_handshake(split_port(peer)[0], reason)
             return reason
         self._admitted[connection] = None
         self._admitted.move_to_end(connection)

@@ -22,7 +22,7 @@ from coordinator.settings.fields import (
     text,
     timing,
 )
-from coordinator_common.schemes import without_schemes
+from coordinator_common.addresses import split_port, without_schemes
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -653,9 +653,9 @@ class Settings(Section):
         """The addresses at which a node with an empty data folder asks to join. An initial member has none."""
         if self.join or not self.rejoin:
             return tuple(without_schemes(each)[0] for each in self.join)
-        port = self.client_address.rpartition(":")[2]
+        port = split_port(self.client_address)[1]
         others = (member for member in self.cluster if member.name != self.name)
-        return tuple(f"{member.peer_address.rpartition(':')[0]}:{port}" for member in others)
+        return tuple(f"{split_port(member.peer_address)[0]}:{port}" for member in others)
 
     def address_for_clients(self, address_for_peers: str) -> str:
         """Returns the address at which clients reach this node, given the peer address that the cluster has stored."""

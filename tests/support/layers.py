@@ -245,7 +245,7 @@ PACKAGES = {
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("thresholds", "coordinator_common.diagnosis.facts"),
     "thresholds": allow("", "coordinator_common.diagnosis.troubles"),
-    "settings.core": allow("errors naming settings.fields", "coordinator_common.schemes"),
+    "settings.core": allow("errors naming settings.fields", ""),
     "settings": allow("settings.core errors naming", "coordinator_common.configuration.text"),
     "agent": allow(
         "errors access.browsers catalog checks gateways.consul gateways.dns plugins.interface naming "
@@ -346,8 +346,8 @@ BUDGET = "coordinator_common.budget"
 SIZES = "coordinator_common.sizes"
 """Every package of server and client may word its sizes with this module."""
 
-DIALING = {"coordinator_common.dialing", "coordinator_common.names"}
-"""Every package that connects to a host does so with these modules."""
+DIALING = {"coordinator_common.addresses", "coordinator_common.dialing", "coordinator_common.names"}
+"""Every package that splits an address or connects to a host does so with these modules."""
 
 GRPC_CHANNEL = "coordinator_common.grpc_channel"
 """Every package that may import `grpc` opens its channels with this module."""
@@ -402,8 +402,8 @@ CLIENT_CORE = {
     "session single_flight token_renewal txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "coordinator_common.": "_moved dialing greetings grpc_options key_ttl lazy logs mixed_clusters names prefixes "
-    "printing refusals schemes sizes statuses validation",
+    "coordinator_common.": "_moved addresses dialing greetings grpc_options key_ttl lazy logs mixed_clusters "
+    "names prefixes printing refusals sizes statuses validation",
     "coordinator_common.certificates.": "chains reloading tls x509",
     "coordinator_common.services.": "reregistration service_reader service_rules",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "

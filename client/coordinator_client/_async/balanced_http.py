@@ -29,6 +29,7 @@ from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client._transport import io_async as io
 from coordinator_common import validation
+from coordinator_common.addresses import host_and_port
 
 __all__ = ["BalancedTransport", "Connections"]
 
@@ -391,10 +392,10 @@ class _Body(httpx.AsyncByteStream):
 
 def _addressed(request: httpx.Request, target: _Target, host: str) -> httpx.Request:
     """Returns a copy of the request that goes to an instance's address, but keeps the service's `Host` and TLS name."""
-    address, _, port = target.endpoint.rpartition(":")
+    address, port = host_and_port(target.endpoint)
     return httpx.Request(
         request.method,
-        request.url.copy_with(host=address.strip("[]"), port=int(port)),
+        request.url.copy_with(host=address, port=port),
         headers=request.headers,
         stream=request.stream,
         extensions={"sni_hostname": host, **request.extensions},

@@ -25,6 +25,7 @@ from coordinator_client._services.instances import (
 )
 from coordinator_client.errors import InvalidArgument, RequestRefused
 from coordinator_common import validation
+from coordinator_common.addresses import host_and_port
 from coordinator_common.services import service_reader as reader
 from coordinator_common.services.service_rules import (
     PROXIES,
@@ -56,9 +57,8 @@ def make_proxies(service: str, given: Iterable[str | Instance]) -> tuple[Instanc
     found: dict[str, Instance] = {}
     for proxy in given:
         if isinstance(proxy, str):
-            host, _, port = calls.parse_endpoint(proxy).rpartition(":")
-            address = host.removeprefix("[").removesuffix("]")
-            proxy = Instance(service, proxy_id(address, int(port)), address, int(port))
+            address, port = host_and_port(calls.parse_endpoint(proxy))
+            proxy = Instance(service, proxy_id(address, port), address, port)
         if not isinstance(proxy, Instance):
             raise InvalidArgument(
                 f"proxies contains {validation.shown(proxy)}, which is not host:port"

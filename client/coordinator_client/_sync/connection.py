@@ -61,10 +61,10 @@ from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S, look_up_ahe
 from coordinator_client._transport.tls_probe import find_tls_fault, ignored_variables
 from coordinator_client.pb import cluster_pb2
 from coordinator_common import validation
+from coordinator_common.addresses import without_schemes
 from coordinator_common.certificates.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
 from coordinator_common.refusals import Kind
-from coordinator_common.schemes import without_schemes
 from coordinator_common.sizes import over_limit
 
 Arguments = ParamSpec("Arguments")

@@ -14,6 +14,7 @@ from coordinator_client._transport.sockets import (
     connect_async,
     not_connected,
 )
+from coordinator_common.addresses import host_in
 from coordinator_common.certificates.tls import Secured
 
 ADDRESSES_MAX = 64
@@ -28,7 +29,7 @@ class Destination:
         self.endpoint = endpoint
         self.secured = secured
         name = None if secured is None else secured.server_name
-        self.server_name = name or endpoint.rpartition(":")[0].strip("[]")
+        self.server_name = name or host_in(endpoint)
         """The host name that the node's TLS certificate must have."""
         self.heads = RequestHeads(name or endpoint, secured is not None)
         self.silence_s = grpc_connection.SILENCE_S

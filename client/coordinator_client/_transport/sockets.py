@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from coordinator_client._process.clock import PauseAwareTimeout
 from coordinator_client._transport.failures import Code, Failure
 from coordinator_common import dialing
+from coordinator_common.addresses import host_and_port
 from coordinator_common.names import NAMES, Address, NoAddress
 
 CONNECT_TIMEOUT_S = 1.0
@@ -107,12 +108,6 @@ def look_up_ahead(endpoints: Iterable[str]) -> None:
     """Looks up names in the background, so that a failover needs no name server: that may fail with the node."""
     for endpoint in endpoints:
         NAMES.prefetch(host_and_port(endpoint)[0])
-
-
-def host_and_port(endpoint: str) -> tuple[str, int]:
-    """Splits host:port, and removes the brackets of an IPv6 address."""
-    host, _, port = endpoint.rpartition(":")
-    return host.strip("[]"), int(port)
 
 
 def _rank(failed_at: Mapping[object, float]) -> Callable[[Address], float]:

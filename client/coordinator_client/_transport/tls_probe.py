@@ -12,8 +12,8 @@ import socket
 import ssl
 import time
 
-from coordinator_client._transport.sockets import host_and_port
 from coordinator_common import dialing
+from coordinator_common.addresses import host_and_port
 from coordinator_common.certificates.tls import VARIABLES, Tls, fault_of_own_certificate
 from coordinator_common.greetings import (
     AGAIN_S,

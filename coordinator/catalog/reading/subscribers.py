@@ -31,6 +31,7 @@ from coordinator.state.commands import Selector
 from coordinator.state.view import bounds, prefix_end
 from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.addresses import host_in
 from coordinator_common.services.service_rules import SERVICE_PATTERN
 
 RECENT_S = 600
@@ -231,7 +232,7 @@ class Subscribers:
         if "." in host:
             host = host.removeprefix("::ffff:")
         if host.startswith("127.") or host == "::1":
-            own = self._node.member.address.rpartition(":")[0].strip("[]")
+            own = host_in(self._node.member.address)
             return host if not own or is_loopback(own) else own
         return host
 

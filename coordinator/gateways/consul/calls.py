@@ -28,6 +28,7 @@ from coordinator.node.serving.failures import error_of
 from coordinator.plugins.interface import Caller, Site
 from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
+from coordinator_common.addresses import host_in
 
 BODY_SIZE_BYTES_MAX = 512 * 1024
 """The maximum size of a request body. It equals Consul's limit for the value of a key."""
@@ -99,7 +100,7 @@ class Call:
         forwarded = self.request.headers.getall(hdrs.X_FORWARDED_FOR, ())
         address = self._frame.proxies.address_of(self.caller.peer, forwarded)
         if is_loopback(address):
-            host = self.node.member.address.rpartition(":")[0].strip("[]")
+            host = host_in(self.node.member.address)
             return address if not host or is_loopback(host) else host
         return address
 

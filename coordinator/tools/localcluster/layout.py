@@ -22,6 +22,7 @@ from pathlib import Path
 
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
+from coordinator_common.addresses import host_and_port
 from coordinator_common.files import private
 
 FOLDER_VARIABLE = "COORDINATOR_CLUSTER_DIR"
@@ -161,7 +162,7 @@ def plan_next_node(folder: Path, nodes: Sequence[Node]) -> Node:
 
 
 def port_of(address: str) -> int:
-    return int(address.rpartition(":")[2])
+    return host_and_port(address)[1]
 
 
 def is_free(address: str) -> bool:

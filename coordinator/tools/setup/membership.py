@@ -44,8 +44,8 @@ from coordinator.tools.setup.folders import (
 from coordinator.tools.setup.settings_text import cluster_in, for_machine, with_cluster
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
+from coordinator_common.addresses import without_schemes
 from coordinator_common.contexts import ContextFile, find_context
-from coordinator_common.schemes import without_schemes
 
 _NO_MEMBER = cluster_pb2.Member()
 

@@ -11,6 +11,7 @@ from typing import Any
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Member, cluster_text, parse_cluster
 from coordinator.tools.setup.folders import Machine
+from coordinator_common.addresses import split_port
 from coordinator_common.configuration.text import InvalidDocument, decode
 
 
@@ -35,7 +36,7 @@ def for_machine(content: bytes, before: Machine, after: Machine) -> bytes:
         if not isinstance(value, str) or name == "cluster":
             continue
         new = value.replace(f"/node-{before.name}.", f"/node-{after.name}.")
-        host, _, port = value.rpartition(":")
+        host, port = split_port(value)
         if name.endswith("_address") and port.isdigit():
             if host.strip("[]").lower() == before.host:
                 new = after.address(int(port))

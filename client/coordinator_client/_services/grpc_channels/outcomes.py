@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import grpc
 
+from coordinator_common.addresses import split_port
+
 __all__ = ["never_left", "verdict"]
 
 FAILURES = frozenset(
@@ -39,7 +41,7 @@ def never_left(code: grpc.StatusCode | None, details: str | None, target: str) -
     """
     if code is not grpc.StatusCode.UNAVAILABLE or not details:
         return False
-    host, _, port = target.rpartition(":")
+    host, port = split_port(target)
     # Only an IPv4 target appears literally in the status message: gRPC replaces a host name by its address, and spells
     # IPv6 addresses differently. So for other targets, only the port is compared.
     named = f":{target}:" if host.replace(".", "").isdigit() else f":{port}:"

@@ -24,6 +24,7 @@ from coordinator.net.listening import listen, waiting_connections
 from coordinator.net.rpc import Service
 from coordinator.settings.core import Limits, Timing
 from coordinator.work.scheduler import Kind
+from coordinator_common.addresses import host_and_port
 
 BACKLOG = 4096
 """How many connections the system queues until they are accepted."""
@@ -82,10 +83,9 @@ class FrontServer:
 
     def bind(self, address: str) -> int:
         """Binds all addresses of the host in `address`; returns the port. Raises ConfigError if that fails."""
-        name, _, number = address.rpartition(":")
         try:
             self._sockets, port = listen(
-                name.strip("[]"), int(number), socket.SOCK_STREAM, backlog=BACKLOG
+                *host_and_port(address), socket.SOCK_STREAM, backlog=BACKLOG
             )
         except (ValueError, socket.gaierror) as error:
             raise listen_error(f"can't listen for clients on {address}: {error}", error) from None

@@ -28,8 +28,8 @@ from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client._transport import endpoint_selector
 from coordinator_client._transport.failures import CallFailed, Failure
-from coordinator_client._transport.sockets import host_and_port
 from coordinator_client.pb import common_pb2, kv_pb2
+from coordinator_common.addresses import host_and_port
 from coordinator_common.names import NAMES
 from tests.support.clocks import now
 from tests.support.loopback import resolve_to
