@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from scripts.environment import ROOT
-from tests.test_docs import of
+from tests.support.manual_blocks import of
 
 
 @pytest.mark.ci

@@ -30,21 +30,22 @@ from tests.support.doc_blocks import (
     RUNNABLE,
     Block,
     find_examples,
-    read_blocks,
     script_of,
 )
 from tests.support.first_environment import create_first_environment
 from tests.support.loopback import need_addresses
+from tests.support.manual_blocks import (
+    BASH,
+    BLOCKS,
+    ROOT,
+    assert_matches,
+    of,
+    pattern_of,
+    run_to_end,
+)
 from tests.support.ports import find_base_port
 from tests.support.preloaded import Python
 
-ROOT = Path(__file__).resolve().parent.parent
-PAGES = [
-    ROOT / "README.md",
-    ROOT / "client/README.md",
-    ROOT / "examples/README.md",
-    *sorted((ROOT / "docs").rglob("*.md")),
-]
 FIRST_PAGES = (
     "README.md",
     "tutorial.md",
@@ -63,12 +64,6 @@ BASE_PORT = 2379
 OWN_PORTS = (8000, 8001)
 """The ports on which the servers of an example listen."""
 OWN_PROGRAMS = Path(sys.executable).parent
-BASH = ["bash", "-euo", "pipefail", "-c"]
-BLOCKS = [block for page in PAGES for block in read_blocks(page)]
-
-
-def of(*languages: str) -> list[Block]:
-    return [block for block in BLOCKS if block.language in languages]
 
 
 @pytest.fixture(scope="module")
@@ -163,30 +158,6 @@ def on_loopback(text: str) -> str:
     return text.replace("10.0.0.", f"127.{number >> 8 or 1}.{number & 255}.")
 
 
-def pattern_of(expected: str) -> str:
-    """Returns a regular expression for the expected output, in which `...` matches anything."""
-    lines = []
-    for line in expected.splitlines(keepends=True):
-        if line.strip() == "...":
-            lines.append(r"(?:.*\n)*?")
-        else:
-            words = re.split(r"( +)", line)
-            # Columns are as wide as their widest cell, so two spaces match any number of spaces.
-            lines.append(
-                "".join(" +" if len(w) > 1 and not w.strip(" ") else glob(w) for w in words)
-            )
-    return "".join(lines)
-
-
-def glob(text: str) -> str:
-    return ".*".join(map(re.escape, text.split("...")))
-
-
-def assert_matches(output: str, expected: str) -> None:
-    plain = "".join(line.rstrip() + "\n" for line in output.splitlines())
-    assert re.fullmatch(pattern_of(expected), plain), f"printed:\n{plain}\nexpected:\n{expected}"
-
-
 def run_example(
     example: list[Block],
     cluster: Cluster,
@@ -223,28 +194,6 @@ def run_example(
             expected += "...\n" if block.output is None else block.output
     if expected != "...\n":
         assert_matches(output, localized(expected))
-
-
-def run_to_end(
-    command: list[str], variables: dict[str, str], folder: Path, timeout_s: float
-) -> subprocess.CompletedProcess[str]:
-    """Runs a program, and then ends what it left in the background."""
-    with subprocess.Popen(
-        command,
-        cwd=folder,
-        env=variables,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    ) as running:
-        try:
-            output, error_output = running.communicate(timeout=timeout_s)
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(running.pid, signal.SIGKILL)
-    return subprocess.CompletedProcess(command, running.returncode, output, error_output)
 
 
 def run_until(command: list[str], variables: dict[str, str], folder: Path, until: str) -> str:

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from scripts.environment import ROOT
+from tests.support.string_literals import joined
 
 PAGES = ("docs/troubleshooting.md", "docs/reference/messages.md")
 ETCD_PREFIX = "etcdserver: "
@@ -19,11 +20,6 @@ def quoted(page: str) -> list[str]:
     for rows in re.findall(r"^\| message \|.*\n((?:\|.*\n)+)", page, re.MULTILINE):
         places += re.findall(r"^\| (.*?) \|", rows, re.MULTILINE)
     return re.findall("`(.*?)`", "\n".join(places))
-
-
-def joined(source: str) -> str:
-    """Joins strings that continue on the next line."""
-    return re.sub(r'"\n +f?"', "", source)
 
 
 def occurs(message: str, source: str) -> bool:

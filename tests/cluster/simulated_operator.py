@@ -14,7 +14,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import Machine
 from tests.cluster.servers import EARLIER
 from tests.support.doc_blocks import Block, find_examples, script_of
-from tests.test_docs import BASH, BLOCKS, assert_matches, run_to_end
+from tests.support.manual_blocks import BASH, BLOCKS, assert_matches, run_to_end
 
 WAIT_S = 400
 WRITER = """

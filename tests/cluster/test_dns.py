@@ -11,48 +11,10 @@ import dns.resolver
 import pytest
 
 from coordinator_client import Client, connect
-from tests.cluster.harness import Cluster, wait_until
+from tests.cluster.dns_clients import PAY, find, resolver_of, wait_for
+from tests.cluster.harness import Cluster
 
 pytestmark = pytest.mark.full
-
-PAY = "pay.service.coordinator."
-
-
-def resolver_of(cluster: Cluster, i: int) -> dns.resolver.Resolver:
-    """A resolver without a cache that only queries node `i`."""
-    resolver = dns.resolver.Resolver(configure=False)
-    host, _, port = cluster.nodes[i - 1].gateways["dns"].rpartition(":")
-    resolver.nameservers = [host]
-    resolver.port = int(port)
-    resolver.use_edns(0, 0, 1232)
-    return resolver
-
-
-def find(cluster: Cluster, i: int, name: str, type: str, *, tcp: bool = False) -> set[str] | None:
-    """Returns the answer of node `i`, or None if the name does not exist."""
-    try:
-        answer = resolver_of(cluster, i).resolve(
-            name, type, tcp=tcp, raise_on_no_answer=False, search=False
-        )
-    except dns.resolver.NXDOMAIN:
-        return None
-    return {rdata.to_text() for rdata in answer}
-
-
-def wait_for(
-    cluster: Cluster, i: int, expected: set[str] | None, name: str = PAY, type: str = "A"
-) -> None:
-    """Waits until node `i` returns exactly this answer."""
-    seen: list[set[str] | None] = [set()]
-
-    def is_expected() -> bool:
-        try:
-            seen[0] = find(cluster, i, name, type)
-        except (dns.resolver.NoNameservers, dns.resolver.LifetimeTimeout):
-            return False  # A node fails queries while it is still loading its state or is busy.
-        return seen[0] == expected
-
-    wait_until(is_expected, 60.0, lambda: f"node {i} returns {seen[0]}, not {expected}")
 
 
 def fill(client: Client, count: int) -> set[str]:

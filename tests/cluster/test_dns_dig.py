@@ -8,13 +8,12 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 
 import pytest
 
 from coordinator_client import Client, connect
+from tests.cluster.dns_clients import DOMAIN, dig
 from tests.cluster.harness import Cluster, wait_until
 
 pytestmark = [
@@ -22,44 +21,8 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("dig") is None, reason="no dig: apt install bind9-dnsutils"),
 ]
 
-DOMAIN = "coordinator."
 MANY = 500
 TRANSPORTS = ("+notcp", "+tcp")
-SECTION = re.compile(r";; (?:OPT )?(\w+)(?: PSEUDO)?(?: SECTION|SECTION):")
-
-
-@dataclass
-class Reply:
-    """The output of dig."""
-
-    status: str = ""
-    flags: frozenset[str] = frozenset()
-    records: dict[str, set[str]] = field(default_factory=dict)
-    """The records of each section, in the form `name type data`."""
-    text: str = ""
-
-    def data(self, section: str = "ANSWER") -> set[str]:
-        """The data of the records in a section, without names and types."""
-        return {record.split(" ", 2)[2] for record in self.records.get(section, ())}
-
-
-def dig(cluster: Cluster, node: int, *words: str) -> Reply:
-    host, _, port = cluster.nodes[node - 1].gateways["dns"].rpartition(":")
-    command = ["dig", f"@{host}", "-p", port, "+time=5", "+tries=1", "+norecurse", *words]
-    text = subprocess.run(command, capture_output=True, text=True, timeout=30).stdout
-    reply, section = Reply(text=text), ""
-    for line in text.splitlines():
-        if found := re.search(r"status: (\w+)", line):
-            reply.status = found[1]
-        elif found := re.match(r";; flags: ([^;]*);", line):
-            reply.flags = frozenset(found[1].split())
-        elif found := SECTION.match(line):
-            section = found[1]
-        elif line and not line.startswith(";"):
-            name, ttl, _, type, data = line.split(None, 4)
-            assert ttl == "0", "nobody set dns_ttl_s"
-            reply.records.setdefault(section, set()).add(f"{name} {type} {data}")
-    return reply
 
 
 def define(client: Client, service: str, id: str, address: str, **more: object) -> None:

@@ -14,8 +14,8 @@ from grpc_health.v1.health_pb2_grpc import HealthStub
 from coordinator_client import connect, grpc_channel
 from scripts.environment import ROOT
 from tests.clients.packages import GO_CLIENT_VERSION, go, need
+from tests.cluster.dns_clients import DOMAIN, dig
 from tests.cluster.harness import Cluster
-from tests.cluster.test_dns_dig import DOMAIN, dig
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 

@@ -12,9 +12,9 @@ import pytest
 from coordinator_client import connect
 from scripts.environment import ROOT
 from tests.clients import packages
+from tests.consul.agents import web_servers
 from tests.consul.processes import Processes
-from tests.consul.test_agent_clients import web_servers
-from tests.consul.test_service_clients import fetch
+from tests.consul.programs import fetch
 from tests.support.loopback import need_addresses
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until

@@ -18,8 +18,8 @@ from coordinator_client import ChangeType, connect
 from coordinator_client.pb import common_pb2
 from coordinator_client.pb import registry_pb2 as pb
 from coordinator_client.pb.registry_pb2_grpc import RegistryStub
+from tests.cluster.dns_clients import wait_for
 from tests.cluster.harness import Cluster
-from tests.cluster.test_dns import wait_for
 
 pytestmark = pytest.mark.full
 

@@ -25,7 +25,7 @@ from coordinator_common.purposes import PURPOSES
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
 from tests.support import hosts
-from tests.unit.cli.test_purposes import USES, enter
+from tests.unit.cli.purpose_uses import USES, enter
 
 WAIT_S = 60
 USER = "dns"

@@ -21,7 +21,7 @@ import pytest
 
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator_client import connect
-from tests.cluster.test_coordctl import Shell
+from tests.cluster.shell import Shell
 from tests.support import imports
 from tests.support.bridging import TIMEOUT_S, Bridge, end_cleaner
 from tests.support.certificates import Authority, needs_openssl

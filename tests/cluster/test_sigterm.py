@@ -18,10 +18,9 @@ import pytest
 
 from coordinator_client import connect, drain_on_sigterm, errors
 from coordinator_client._services.instances import service_prefix
+from tests.cluster.removals import ORDERLY, WAIT_S_MAX, removals
 from tests.support.waiting import wait_until
 
-WAIT_S_MAX = 30
-ORDERLY = ("draining", "session-closed")
 START = """
 import asyncio, os, signal, sys, threading, time
 from coordinator_client import aio, connect, drain_on_sigterm
@@ -85,19 +84,6 @@ class Program:
         """Returns the exit status, the rest of the output, and the errors."""
         status = self.process.wait(WAIT_S_MAX)
         return status, self.process.stdout.read().strip(), self.process.stderr.read()
-
-
-def removals(watch, count):
-    """Returns the last state and the cause of the next removals that a watch of a service's keys reports."""
-    states, found = {}, []
-    while len(found) < count:
-        for event in watch.next(timeout_s=WAIT_S_MAX).events:
-            kind, id = event.kv.name.split("/")[-2:]
-            if kind == "state" and event.is_put:
-                states[id] = json.loads(event.kv.value)["state"]
-            elif kind == "instances" and not event.is_put:
-                found.append((states.get(id), event.cause.value))
-    return found
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from coordctl.commands import root
 from coordinator_client import connect
-from tests.cluster.test_dns import wait_for
+from tests.cluster.dns_clients import wait_for
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.ci

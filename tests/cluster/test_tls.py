@@ -26,7 +26,7 @@ from coordinator_client import Tls, Unavailable, aio, connect
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
 from tests.cluster.proxies import proxy, tls_edits
-from tests.cluster.test_coordctl import Shell
+from tests.cluster.shell import Shell
 from tests.support import imports
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.hosts import HOST

@@ -21,7 +21,7 @@ from coordinator_client import CoordinatorError, Tls, connect
 from coordinator_common.certificates.revoked import identify_pem
 from tests.cluster import fork_server
 from tests.cluster.harness import wait_until
-from tests.cluster.test_peer_tls import NUMBERS, Fleet, running, writing
+from tests.cluster.tls_fleet import NUMBERS, Fleet, running, writing
 from tests.faults import releases
 from tests.support.hosts import HOST
 

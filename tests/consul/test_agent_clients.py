@@ -1,21 +1,15 @@
 """Unmodified programs work through agents while each node in turn is killed."""
 
-import contextlib
-import json
-import selectors
-import socket
 import subprocess
-import threading
 from collections import Counter
 
 import pytest
 
 from tests.clients import packages
-from tests.consul.conftest import api_of
-from tests.consul.processes import COORDINATOR, Processes
-from tests.consul.servers import Api, consul, consul_program, environment
-from tests.consul.test_clients import node_consul, py_consul
-from tests.consul.test_service_clients import TEMPLATE, fetch
+from tests.consul.agents import repeating, start_agent, web_servers
+from tests.consul.processes import Processes
+from tests.consul.programs import TEMPLATE, fetch, node_consul, py_consul
+from tests.consul.servers import consul, consul_program, environment
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
@@ -44,53 +38,6 @@ listen web
 def processes(tmp_path):
     with Processes(tmp_path / "programs") as processes:
         yield processes
-
-
-def start_agent(processes, cluster, name, **content):
-    http, dns = find_free_ports(2)
-    file, api = processes.folder / f"{name}.json", Api(f"127.0.0.1:{http}", f"127.0.0.1:{dns}")
-    own = {"node_name": name, "data_dir": name, "ports": {"http": http, "dns": dns}}
-    file.write_text(json.dumps(own | content))
-    nodes = ",".join(api_of(cluster, number).address for number in (1, 2, 3))
-    processes.start(name, *COORDINATOR, "agent", "-config-file", file, "--nodes", nodes)
-    wait_until(lambda: "is ready" in processes.log(name), 60, lambda: processes.log(name))
-    return api
-
-
-@contextlib.contextmanager
-def repeating(work):
-    """Calls a function again and again, in a thread."""
-    stopped = threading.Event()
-
-    def repeat():
-        while not stopped.wait(0.005):
-            work()
-
-    thread = threading.Thread(target=repeat)
-    thread.start()
-    try:
-        yield
-    finally:
-        stopped.set()
-        thread.join()
-
-
-@contextlib.contextmanager
-def web_servers(places):
-    """Answers each request with the address that it came to."""
-
-    def serve():
-        for key, _ in selector.select(0.1):
-            with key.fileobj.accept()[0] as connection, contextlib.suppress(OSError):
-                connection.recv(4096)
-                connection.sendall(b"HTTP/1.0 200 OK\r\n\r\n" + key.data.encode())
-
-    with contextlib.ExitStack() as stack, selectors.DefaultSelector() as selector:
-        for place in places:
-            listener = stack.enter_context(socket.create_server(place))
-            selector.register(listener, selectors.EVENT_READ, place[0])
-        with repeating(serve):
-            yield
 
 
 def test_lock_template_and_haproxy(cluster, processes):

@@ -6,8 +6,8 @@ import dns.rcode
 import pytest
 
 from coordinator.agent.nodes import PROMPT_S
+from tests.consul.agents import start_agent
 from tests.consul.processes import Processes
-from tests.consul.test_agent_clients import start_agent
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]

@@ -15,6 +15,7 @@ import dns.query
 import pytest
 
 from tests.cluster.machines import network
+from tests.consul.agents import CHECK_FIELDS, SERVICE_FIELDS
 from tests.consul.processes import COORDINATOR, Processes
 from tests.consul.servers import Api, consul, consul_program
 from tests.support.certificates import Authority, MemberFiles
@@ -55,8 +56,6 @@ services {
   ]
 }
 """
-SERVICE_FIELDS = "ID", "Service", "Tags", "Address", "Meta", "Port", "Weights", "TaggedAddresses"
-CHECK_FIELDS = "Name", "Status", "Notes", "ServiceID", "ServiceName", "Type"
 
 
 class Fleet:

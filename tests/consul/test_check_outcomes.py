@@ -13,10 +13,10 @@ from grpc_health.v1 import health, health_pb2_grpc
 
 from coordinator.tools.localcluster import launch
 from tests.cluster.harness import Cluster
+from tests.consul.agents import start_agent
 from tests.consul.conftest import api_of
 from tests.consul.processes import Processes
 from tests.consul.servers import real_consul
-from tests.consul.test_agent_clients import start_agent
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
 from tests.support.waiting import wait_until

@@ -5,52 +5,23 @@ program's input ends. An increment is a read followed by a write, so only a lock
 """
 
 import json
-import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.clients import packages
-from tests.consul.balancer import balancer
 from tests.consul.conftest import api_of
+from tests.consul.programs import GO_CLIENT, PROGRAMS, kill_nodes, node_consul, py_consul
+from tests.consul.programs import address as address
 from tests.consul.servers import Api, consul, consul_program, environment
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-PROGRAMS = Path(__file__).parent / "clients"
-GO_CLIENT = "github.com/hashicorp/consul/api@v1.34.5"
-
-
-def py_consul():
-    return [packages.python_with("py-consul"), str(PROGRAMS / "program_py_consul.py")]
-
-
-def node_consul():
-    folder = packages.npm("consul@2.0.1", name="node-consul")
-    return ["node", shutil.copy(PROGRAMS / "program.js", folder / "keys.js")]
-
 
 def go_client():
     return [packages.go(PROGRAMS / "program.go", "go-consul", GO_CLIENT)]
-
-
-@pytest.fixture
-def address(cluster):
-    with balancer([api_of(cluster, number).address for number in (1, 2, 3)]) as address:
-        yield address
-
-
-def kill_nodes(cluster, progress):
-    """Kills the clients' node, and then the leader. `progress` waits until the clients have made progress."""
-    for victim in (lambda: 1, cluster.leader):
-        progress()
-        cluster.kill(victim())
-        progress()
-        cluster.recover()
-    progress()
 
 
 @pytest.mark.parametrize("program", [py_consul, node_consul, go_client])

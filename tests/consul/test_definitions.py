@@ -14,9 +14,9 @@ import dns.message
 import dns.query
 import pytest
 
+from tests.consul.agents import CHECK_FIELDS, SERVICE_FIELDS
 from tests.consul.processes import COORDINATOR, Processes
 from tests.consul.servers import Api, real_consul
-from tests.consul.test_agent_fleets import CHECK_FIELDS, SERVICE_FIELDS
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 

@@ -16,13 +16,13 @@ import pytest
 
 from coordinator_client import connect
 from tests.clients import packages
+from tests.consul.agents import start_agent
 from tests.consul.processes import COORDINATOR, Processes
+from tests.consul.programs import PROGRAMS
 from tests.consul.servers import consul, environment
-from tests.consul.test_agent_clients import start_agent
-from tests.consul.test_clients import PROGRAMS
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
-from tests.unit.gateways.consul.test_logins import KEY, pem_of, signed
+from tests.unit.gateways.consul.signing import KEY, pem_of, signed
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

@@ -6,15 +6,14 @@ import shutil
 import subprocess
 import sys
 import time
-import urllib.request
 
 import pytest
 
 from coordinator_client import connect
 from tests.clients import packages, recipes
 from tests.cluster.from_init import from_init
+from tests.consul.programs import GO_CLIENT, PROGRAMS, TEMPLATE, address, fetch, kill_nodes
 from tests.consul.servers import Api, environment
-from tests.consul.test_clients import GO_CLIENT, PROGRAMS, address, kill_nodes
 from tests.support import manual
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
@@ -24,7 +23,6 @@ __all__ = ["address"]
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 WAIT_S = 120
-TEMPLATE = "github.com/hashicorp/consul-template@v0.41.1"
 
 SERVER = """
 import http.server, sys
@@ -54,16 +52,6 @@ def running(log, *command, **options):
             yield process
         finally:
             process.kill()
-
-
-def fetch(port, path="/"):
-    """Returns the body of a response, or an empty string after any failure."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    try:
-        with opener.open(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
-            return response.read().decode()
-    except OSError:
-        return ""
 
 
 def wait_logged(condition, log):

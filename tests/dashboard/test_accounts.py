@@ -7,7 +7,7 @@ import pytest
 from coordctl.permissions import spell
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
-from tests.dashboard.test_access import nodes, open_as, root
+from tests.dashboard.logins import nodes, open_as, root
 
 __all__ = ["nodes", "root"]
 

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 import pytest
 
 from coordinator_client import connect
+from tests.dashboard.actions import FLAG, confirm
 from tests.dashboard.checks import check_view, notice
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
-
-FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 
 
 @dataclass
@@ -24,10 +23,6 @@ class Settings:
 def client(nodes):
     with connect(nodes.endpoints, timeout_s=60) as client:
         yield client
-
-
-def confirm(page, name):
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 def test_configuration_is_compared_and_rolled_back(page, client):

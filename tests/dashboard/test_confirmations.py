@@ -12,14 +12,14 @@ from typing import NamedTuple
 import pytest
 
 from coordinator.gateways import dashboard
-from tests.dashboard import test_access
 from tests.dashboard.checks import check_view, notice
 from tests.dashboard.conftest import visit
-from tests.dashboard.test_access import open_as
+from tests.dashboard.logins import nodes as nodes
+from tests.dashboard.logins import open_as
+from tests.dashboard.logins import root as root
 
 pytestmark = [pytest.mark.xdist_group("dashboard")]
 
-nodes, root = test_access.nodes, test_access.root
 
 STATIC = Path(dashboard.__file__).parent / "static"
 AGAIN = "This has changed meanwhile"

@@ -9,8 +9,8 @@ import json
 
 import pytest
 
-from coordinator.gateways.dashboard.pages import files
 from coordinator_client import connect
+from tests.dashboard.actions import edit, run, save
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
@@ -21,17 +21,6 @@ PLAN = "monday: tests\ntuesday: release\nwednesday: rest\nthursday: talk\n"
 def client(nodes):
     with connect(nodes.endpoints, timeout_s=60) as client:
         yield client
-
-
-def edit(page, key, text):
-    page.goto(f"/#/keys?key={key}")
-    page.get_by_role("button", name="Edit").click()
-    page.get_by_role("textbox", name="Value").fill(text)
-    page.get_by_role("button", name="Review changes").click()
-
-
-def save(page):
-    page.get_by_role("button", name="Save", exact=True).click()
 
 
 def lines(page, kind):
@@ -213,23 +202,6 @@ def test_export_and_import(page, client, tmp_path):
     page.get_by_role("dialog").get_by_role("button", name="Import").click()
     page.get_by_text("3 keys imported, 1 deleted").wait_for()
     assert {kv.key: kv.value for kv in client.range("/data/", prefix=True).kvs} == before
-
-
-RANDOM = """
-let state = 7;
-const random = (count) => (state = (state * 48271) % 2147483647) % count;
-const list = (size, make) => Array.from({length: random(size)}, make);
-"""
-
-
-def run(page, module, program):
-    """Runs JavaScript in the page, with a module bound to the name `it`, and returns the problems that it found."""
-    page.goto("/")
-    path = next(f"/{name}" for name in files() if name.endswith(f"/lib/{module}"))
-    return page.evaluate(
-        f"async (path) => {{ {RANDOM} const it = await import(path); const wrong = []; {program} return wrong; }}",
-        path,
-    )
 
 
 def test_differences_lead_from_one_text_to_the_other(page):

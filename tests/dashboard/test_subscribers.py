@@ -12,7 +12,7 @@ import pytest
 
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
-from tests.dashboard.test_access import open_as, root
+from tests.dashboard.logins import open_as, root
 
 __all__ = ["root"]
 

@@ -7,9 +7,8 @@ import json
 import pytest
 
 from coordinator_client import connect
+from tests.dashboard.actions import FLAG, confirm, edit, run, save
 from tests.dashboard.checks import SETTLED, check_view, rows
-from tests.dashboard.test_config_and_flags import FLAG, confirm
-from tests.dashboard.test_editing import edit, run, save
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 

@@ -6,7 +6,7 @@ import pytest
 
 from coordinator_client import aio
 from tests.faults.fleet import Fleet
-from tests.faults.test_upgrade import source_of
+from tests.faults.old_sources import source_of
 from tests.faults.upgrade import coordctl, lead, switch
 from tests.support.waiting import until
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults import releases
+from tests.faults.old_sources import source_of
 from tests.faults.upgrade import (
     examine_without_majority,
     hold_and_go_back,
@@ -17,13 +18,6 @@ from tests.faults.upgrade import (
     upgrade_to_archive,
 )
 from tests.support.certificates import needs_openssl
-
-
-def source_of(commit: str, folder: Path) -> Path:
-    source = releases.unpack(commit, folder / commit)
-    if source is None:
-        pytest.skip(f"the history does not contain {commit}")
-    return source
 
 
 @pytest.fixture(scope="module")

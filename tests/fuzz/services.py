@@ -31,7 +31,7 @@ from coordinator_common.services.check_definitions import InvalidCheck, parse_ch
 from coordinator_common.services.service_rules import PROXIES_MAX
 from tests.fuzz.target import Target, pack, unpack
 from tests.unit.gateways.dns.stage import CLIENT, Stock, make_responder, query
-from tests.unit.gateways.etcd.test_registries import KRATOS, MICRO
+from tests.unit.gateways.etcd.registrations import KRATOS, MICRO
 
 DEFINITIONS = [
     b'{"address": "10.0.0.7", "port": 80, "tags": ["a.b"], "ports": {"admin": 81}, "weight": 3}',

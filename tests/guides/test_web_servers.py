@@ -9,7 +9,7 @@ import httpx
 import pytest
 import yaml
 
-from tests.cluster.test_rolling_deployment import FILES, SERVERS, load, running
+from tests.cluster.web_servers import FILES, SERVERS, load, running
 from tests.guides.programs import WAIT_S, library
 from tests.support.guides import started
 from tests.support.ports import find_free_ports

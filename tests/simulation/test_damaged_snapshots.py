@@ -10,7 +10,7 @@ import pytest
 
 from coordinator.consensus.snapshots import SnapshotStore
 from tests.simulation.hosts import Host
-from tests.simulation.test_lost_history import read, write
+from tests.simulation.operations import read, write
 from tests.simulation.world import World, run
 
 

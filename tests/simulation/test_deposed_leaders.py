@@ -8,25 +8,17 @@ import contextlib
 import pytest
 
 from coordinator.consensus.engine.reads import Reads
-from coordinator.consensus.interface import AddLearner, Promote, Role
+from coordinator.consensus.interface import Promote, Role
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.state.commands import SessionClose, SessionOpen
-from tests.simulation.hosts import Host, make_peer
+from tests.simulation.hosts import Host
+from tests.simulation.operations import add_learner
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
 
 SESSION = 7
 VOTERS = {"learner": 3, "promoted learner": 3, "one of five": 5}
 """The kinds of members that can stay behind with the leader, and the number of voters at the start."""
-
-
-async def add_learner(world: World, leader: Host) -> Host:
-    peer = make_peer(len(world.hosts.all) + 1)
-    change = AddLearner(peer.id, peer.name, peer.address)
-    await leader.life.spawn(leader.engine.change_members(change, force=False, timeout_s=1))
-    learner = world.hosts.add(peer, leader.engine.members)
-    world.hosts.boot(learner)
-    return learner
 
 
 async def promote_in_vain(leader: Host, learner: Host) -> None:

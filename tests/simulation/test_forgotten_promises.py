@@ -23,8 +23,7 @@ from coordinator.consensus.journal_end import END
 from coordinator.consensus.notices import Greeting, LogCheck, read_notice
 from coordinator.errors import RequestError
 from tests.simulation.hosts import Host
-from tests.simulation.test_deposed_leaders import add_learner
-from tests.simulation.test_lost_history import catching_up, cut_at, read, write
+from tests.simulation.operations import add_learner, catching_up, cut_at, read, write
 from tests.simulation.world import World, run
 
 pytestmark = pytest.mark.ci

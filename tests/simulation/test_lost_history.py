@@ -9,38 +9,13 @@ import pytest
 
 from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.journal_end import END
-from coordinator.consensus.segments import PREFIX
-from coordinator.errors import DamageError, HistoryForked, RequestError
+from coordinator.errors import DamageError, HistoryForked
 from coordinator.state.commands import Put, Write
 from tests.simulation.disk import SimDisk
 from tests.simulation.hosts import Host
+from tests.simulation.operations import catching_up, cut_at, read, write
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
-
-
-async def write(host: Host, name: bytes, count: int) -> None:
-    for number in range(count):
-        assert host.life is not None and host.node is not None
-        await host.life.spawn(propose(host.node, Write(Put(b"/%s/%d" % (name, number), b""))))
-
-
-async def read(host: Host, key: bytes) -> bool | None:
-    """Returns whether a linearizable read finds a key; None: there is no answer."""
-    life, node = host.life, host.node
-    if life is None or node is None or not host.up:
-        return None
-
-    async def linearizable() -> bool | None:
-        deadline = asyncio.get_running_loop().time() + 1
-        try:
-            await node.read(local=False, min_revision=0, deadline=deadline)
-        except RequestError:
-            return None
-        return node.state.get(key) is not None
-
-    task = life.spawn(linearizable())
-    await asyncio.wait([task], timeout=2)
-    return task.result() if task.done() and not task.cancelled() else None
 
 
 def alarms(world: World) -> set[tuple[str, int]]:
@@ -50,10 +25,6 @@ def alarms(world: World) -> set[tuple[str, int]]:
         if host.life is not None and host.node is not None
         for alarm in host.life.context.run(host.node.alarms)
     }
-
-
-def catching_up(host: Host) -> bool:
-    return host.engine is not None and host.engine.condition.catching_up
 
 
 async def lead(world: World) -> Host:
@@ -90,17 +61,6 @@ def test_a_member_with_a_shortened_journal_does_not_vote_for_a_shorter_log(seed:
         assert await read(loser, b"/paid/29") and await read(absent, b"/paid/29")
 
     run(seed, 3, work)
-
-
-def cut_at(host: Host, content: bytes) -> None:
-    """Shortens the journal of a stopped member, so that it ends before the entry with some content."""
-    found = False
-    for name in sorted(name for name in host.disk.names() if name.startswith(PREFIX)):
-        if found:
-            host.disk.remove(name)
-        elif found := content in host.disk.read(name):
-            host.disk.truncate(name, host.disk.read(name).index(content))
-    assert found
 
 
 async def write_in_vain(leader: Host, count: int) -> None:

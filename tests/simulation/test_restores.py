@@ -6,21 +6,14 @@ import asyncio
 
 import pytest
 
-from coordinator.consensus.folder import FORMAT_VERSION, Identity, replace_content
-from coordinator.consensus.journal import NO_OP
-from coordinator.consensus.member_set import member_set_of
-from coordinator.consensus.snapshots import Description
 from coordinator.errors import RequestError
 from coordinator.state.commands import Put, Write
-from coordinator.state.model import is_system
-from coordinator.state.new_cluster import as_new_cluster
-from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
-from coordinator.tools.recovery.stored_state import load_state
 from tests.simulation.chance import chance_of, determined
 from tests.simulation.checkers import check_locks, check_successors
 from tests.simulation.client import Caller, Unanswered, Unreached
 from tests.simulation.history import Fate, WriteRecord
 from tests.simulation.loop import simulated
+from tests.simulation.operations import restore
 from tests.simulation.oracle import ObservedNode
 from tests.simulation.profile import profile_of
 from tests.simulation.scenario import LINGER_S_MAX, Scenario
@@ -29,21 +22,6 @@ from tests.simulation.writers import Writer
 CLUSTERS = 4
 FAULTS_S = 3.0
 JUMPS_S_MAX = 600.0
-
-
-def restore(scenario: Scenario, backup: list[bytes]) -> list[int]:
-    """Restores each member by itself; returns the sessions of clients in the backup."""
-    old = load_state(backup)
-    for host in scenario.hosts.all.values():
-        members = member_set_of(host.peers)
-        identity = Identity(FORMAT_VERSION, 1, host.peer.id, host.peer.name, members, "restored")
-        slices = list(as_new_cluster(load_state(backup), REVISION_BUMP_DEFAULT))
-        description = Description(100, old.leader_term, members)
-        replace_content(
-            host.disk, identity, description, slices, term=old.leader_term, opening=NO_OP
-        )
-    scenario.oracle.begin_with(load_state(slices))
-    return [session.id for session in old.sessions() if not is_system(session)]
 
 
 async def go_on_with(scenario: Scenario, sessions: list[int]) -> None:

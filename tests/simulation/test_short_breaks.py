@@ -13,7 +13,7 @@ from coordinator.node.health.freshness import NotCurrent, StaleWaitDeadline
 from coordinator.state.commands import SessionOpen
 from coordinator.thresholds import STALE_WAIT_S
 from tests.simulation.hosts import Host
-from tests.simulation.test_sick_members import (
+from tests.simulation.ward import (
     ELECTION_S,
     PUT,
     STALE_S,

@@ -10,7 +10,7 @@ from coordinator.errors import RequestError
 from coordinator.node.health.freshness import NotCurrent
 from coordinator.state.commands import Command, SessionOpen
 from tests.simulation.hosts import Host
-from tests.simulation.test_sick_members import PUT, Ward, in_ward, now
+from tests.simulation.ward import PUT, Ward, in_ward, now
 from tests.simulation.world import World, run
 
 DEFAULTS = {"election_timeout_ms_max": 900}

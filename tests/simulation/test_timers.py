@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from coordinator.node.health import ages
-from tests.simulation.test_wall_clocks import set_clocks
+from tests.simulation.operations import set_clocks
 from tests.simulation.wall_clocks import YEAR_S
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose

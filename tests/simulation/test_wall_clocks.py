@@ -13,7 +13,7 @@ from coordinator.state.model import Acl
 from coordinator.state.revision_jump import first_revision
 from tests.simulation.hosts import Host
 from tests.simulation.loop import EPOCH_S
-from tests.simulation.test_restores import restore
+from tests.simulation.operations import restore, set_clocks
 from tests.simulation.wall_clocks import HOUR_S, YEAR_S
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
@@ -22,11 +22,6 @@ pytestmark = pytest.mark.ci
 
 WRONG = pytest.mark.parametrize("error_s", [YEAR_S, -YEAR_S, 3 * HOUR_S, -3 * HOUR_S])
 TTL_S = 4
-
-
-def set_clocks(world: World, error_s: float, *hosts: Host) -> None:
-    for host in hosts or world.hosts.all.values():
-        world.scenario.loop.wall_errors_s[host.peer.id] = error_s
 
 
 async def error_of_stamp_s(world: World, host: Host) -> float:

@@ -9,8 +9,8 @@ import pytest
 from coordinator.state.model import VERSION
 from tests.cluster.simulated_operator import script_and_output
 from tests.faults import releases
+from tests.support.manual_blocks import assert_matches
 from tests.systemd.guest import CURRENT, EARLIER, NETWORK, Guest, booted
-from tests.test_docs import assert_matches
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(5400)]
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from scripts.environment import ROOT
-from tests.test_quoted_messages import joined
+from tests.support.string_literals import joined
 
 
 def read(pattern: str) -> str:

@@ -16,7 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
+import redis
+from click.testing import CliRunner
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
+from coordctl.commands import root as coordctl
 from coordinator_client import Client, Tls, connect
 from tests.cluster.harness import Cluster
 from tests.support.waiting import wait_until
@@ -118,3 +123,22 @@ def push_through(way: Way) -> None:
     assert not repeated, "changes were processed more than once"
     assert way.processed == sorted(way.processed), "changes were processed out of order"
     assert sent[-1] in way.processed, "the receiver still loses changes after all troubles"
+
+
+def connect_redis(scene: Scene) -> redis.Redis:
+    """Returns a Redis client of the leader.
+
+    The client sends a password even if authentication is off, and never retries a command.
+    """
+    host, port = scene.cluster.nodes[scene.cluster.wait_ready() - 1].gateways["redis"].split(":")
+    options = {"password": PASSWORD, "retry": Retry(NoBackoff(), 0), "socket_timeout": WAIT_S}
+    if tls := scene.tls:
+        options |= {"username": USER, "ssl": True, "ssl_ca_certs": tls.ca_file}
+        options |= {"ssl_certfile": tls.cert_file, "ssl_keyfile": tls.key_file}
+    return redis.Redis(host, int(port), protocol=2, **options)
+
+
+def run(scene: Scene, command: str):
+    return CliRunner().invoke(
+        coordctl, ["--endpoints", scene.cluster.endpoints[0], *command.split()]
+    )

@@ -9,11 +9,17 @@ from contextlib import ExitStack, contextmanager, suppress
 import httpx
 import pytest
 import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 from coordinator_client import DeadlineExceeded, TtlCheck
-from tests.cluster.push.harness import PASSWORD, USER, WAIT_S, Scene, Way, push_through
+from tests.cluster.push.harness import (
+    PASSWORD,
+    USER,
+    WAIT_S,
+    Scene,
+    Way,
+    connect_redis,
+    push_through,
+)
 from tests.support.guides import repeating
 from tests.support.waiting import wait_until
 
@@ -21,19 +27,6 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 TOKEN_TTL_S = 4
 SETTINGS = {"COORDINATOR_TIMING_TOKEN_TTL_MS": str(1000 * TOKEN_TTL_S)}
-
-
-def connect_redis(scene: Scene) -> redis.Redis:
-    """Returns a Redis client of the leader.
-
-    The client sends a password even if authentication is off, and never retries a command.
-    """
-    host, port = scene.cluster.nodes[scene.cluster.wait_ready() - 1].gateways["redis"].split(":")
-    options = {"password": PASSWORD, "retry": Retry(NoBackoff(), 0), "socket_timeout": WAIT_S}
-    if tls := scene.tls:
-        options |= {"username": USER, "ssl": True, "ssl_ca_certs": tls.ca_file}
-        options |= {"ssl_certfile": tls.cert_file, "ssl_keyfile": tls.key_file}
-    return redis.Redis(host, int(port), protocol=2, **options)
 
 
 class Channels(Way):

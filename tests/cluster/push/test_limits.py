@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from click.testing import CliRunner
 
-from coordctl.commands import root as coordctl
 from coordinator.settings.core import Limits
 from coordinator_client import InvalidArgument, LimitExceeded, TtlCheck, connect
-from tests.cluster.push.harness import WAIT_S, Scene
-from tests.cluster.push.test_channels import connect_redis
+from tests.cluster.push.harness import WAIT_S, Scene, connect_redis, run
 
 pytestmark = pytest.mark.full
 
 SETTINGS = {"COORDINATOR_WEBHOOK_NETWORKS": "127.0.0.0/8"}
 LIMITS = Limits()
 TTLS_S, BAD_TTLS_S = (0.5, 80_000, 86_400), (0.4, 86_400.5)
-
-
-def run(scene: Scene, command: str):
-    return CliRunner().invoke(
-        coordctl, ["--endpoints", scene.cluster.endpoints[0], *command.split()]
-    )
 
 
 def enter(block) -> None:

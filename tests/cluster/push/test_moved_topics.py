@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.push.harness import WAIT_S, Scene
-from tests.cluster.push.test_limits import run
+from tests.cluster.push.harness import WAIT_S, Scene, run
 
 pytestmark = pytest.mark.full
 

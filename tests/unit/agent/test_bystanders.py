@@ -16,9 +16,8 @@ from coordinator.plugins.interface import STALE
 from coordinator.state.commands import GrantRole
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent, shows
-from tests.unit.agent.test_dns import found, recursor, register
-from tests.unit.agent.test_host import machine_user
-from tests.unit.gateways.dns.test_forwarding import Resolver
+from tests.unit.agent.stage import found, machine_user, recursor, register
+from tests.unit.gateways.dns.servers import Resolver
 
 pytestmark = pytest.mark.ci
 

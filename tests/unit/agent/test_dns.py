@@ -18,20 +18,8 @@ from coordinator.net.outbound import resolver
 from coordinator.state.commands import DeleteUser
 from coordinator_common import names
 from tests.unit.agent.conftest import Agent
-from tests.unit.agent.test_host import machine_user
-from tests.unit.gateways.dns.test_forwarding import Resolver
-
-
-async def register(consul, name, address, **headers):
-    body = {"Node": name, "Address": "10.0.0.1", "Service": {"Service": name, "Address": address}}
-    assert (await consul.put("catalog/register", body, **headers)).status == 200
-    assert (await consul.get(f"catalog/service/{name}", **headers)).json
-
-
-async def found(agent, service, kind="A"):
-    answer = await agent.resolve(f"{service}.service.consul", kind)
-    records = sorted(str(record) for each in answer.answer for record in each)
-    return records or dns.rcode.to_text(answer.rcode())
+from tests.unit.agent.stage import found, machine_user, recursor, register
+from tests.unit.gateways.dns.servers import Resolver
 
 
 @pytest.mark.ci
@@ -79,17 +67,6 @@ async def test_an_address_does_not_lead_to_a_hidden_service(consul, agent):
         assert await found(agent, "a") == ["10.0.0.2"]
         await agent.host.set_token("dns", reader["X_Consul_Token"])
         assert await found(agent, "a") == "NOERROR"
-
-
-def recursor(packet):
-    response = dns.message.make_response(asked := dns.message.from_wire(packet))
-    name = asked.question[0].name
-    if str(name) != "db.example.":
-        response.set_rcode(dns.rcode.NXDOMAIN)
-    elif asked.question[0].rdtype == dns.rdatatype.A:
-        response.answer.append(dns.rrset.from_text(name, 5, "IN", "CNAME", "real.example."))
-        response.answer.append(dns.rrset.from_text("real.example.", 5, "IN", "A", "10.0.0.5"))
-    return [response.to_wire()]
 
 
 async def test_the_recursors_resolve_host_names_before_the_node_does(consul, agent, monkeypatch):

@@ -16,18 +16,17 @@ from coordinator.gateways.consul.services import declared_checks, hosts
 from coordinator.state.commands import (
     ChangeAccounts,
     DeleteUser,
-    GrantPermission,
     Put,
     SessionClose,
     Write,
 )
-from coordinator.state.model import Access, Permission
+from coordinator.state.model import Access
 from tests.support.ports import find_free_ports
 from tests.support.waiting import idle, until
 from tests.unit.agent.conftest import Agent, shows, statuses
+from tests.unit.agent.stage import WEB, machine_user
 from tests.unit.gateways.consul.conftest import serving
 
-WEB = {"name": "web", "port": 80, "check": {"ttl": "60s", "status": "passing"}}
 PASSING = {"service:web": "passing"}
 
 
@@ -314,17 +313,6 @@ async def test_watches(consul, agent, tmp_path):
         await until(lambda: len(calls(keys)) == len(calls(events)) == 2)
     assert calls(keys)[1]["Value"] == "MQ=="
     assert [event["Payload"] for event in calls(events)[1]] == ["Mg=="]
-
-
-async def machine_user(consul, name, *, controls=True):
-    """Returns the header of a user with `--machine NAME`, who may also control that agent."""
-    header = await consul.user(name, f"/services/consul-nodes/checks/{name}/".encode())
-    keys = [f"/services/consul-nodes/{kind}/{name}" for kind in ("instances", "state")]
-    keys += [f"/system/agents/{name}"] * controls
-    for key in (*keys, f"/system/machines/{name}"):
-        permission = Permission(key.encode(), key.encode() + b"\0", Access.READ_WRITE)
-        await consul.change(GrantPermission(name, permission))
-    return header
 
 
 @pytest.mark.ci

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
-from tests.unit.agent.test_host import WEB, machine_user
+from tests.unit.agent.stage import WEB, machine_user
 
 
 def configure(agent, **changes):

@@ -17,8 +17,7 @@ from tests.support.certificates import Authority
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent, shows
-from tests.unit.agent.test_dns import found, register
-from tests.unit.agent.test_host import machine_user
+from tests.unit.agent.stage import found, machine_user, register
 
 pytestmark = pytest.mark.ci
 

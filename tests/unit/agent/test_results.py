@@ -16,7 +16,7 @@ from tests.support.clocks import freeze
 from tests.support.ports import NOWHERE
 from tests.support.waiting import idle, until
 from tests.unit.agent.conftest import Agent, shows
-from tests.unit.agent.test_host import machine_user
+from tests.unit.agent.stage import machine_user
 from tests.unit.checks.stage import LIMITS, ScriptedProbes
 from tests.unit.gateways.consul.conftest import serving
 

@@ -14,7 +14,7 @@ from coordinator.state.commands import Compact, DeleteUser
 from coordinator.state.model import FORMER_RIGHTS_VERSION, SYSTEM
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
-from tests.unit.agent.test_host import WEB, machine_user
+from tests.unit.agent.stage import WEB, machine_user
 from tests.unit.gateways.consul.conftest import serving
 
 pytestmark = pytest.mark.ci

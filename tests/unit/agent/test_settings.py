@@ -25,7 +25,7 @@ from tests.support.certificates import Authority
 from tests.support.waiting import until
 from tests.unit.agent import consul_settings
 from tests.unit.agent.conftest import Agent
-from tests.unit.agent.test_host import machine_user
+from tests.unit.agent.stage import machine_user
 
 pytestmark = pytest.mark.ci
 

@@ -8,8 +8,8 @@ import pytest
 from coordinator.consensus.interface import Role
 from coordinator.version import BUILD
 from coordinator_client.pb import cluster_pb2 as pb
+from tests.unit.api.calls import put
 from tests.unit.api.conftest import Api
-from tests.unit.api.test_kv import put
 
 
 async def test_status_describes_the_member(api: Api) -> None:

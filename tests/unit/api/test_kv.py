@@ -11,45 +11,8 @@ from coordinator.net.protobuf import EncodedMessage, field
 from coordinator_client._model.calls import range_result
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.support.waiting import idle
-from tests.unit.api.conftest import Api, error_of
-
-
-def key(name: str) -> common_pb2.Selector:
-    return common_pb2.Selector(key=name.encode())
-
-
-def prefix(name: str) -> common_pb2.Selector:
-    return common_pb2.Selector(key=name.encode(), prefix=True)
-
-
-async def put(api: Api, name: str, value: str = "v", **more: object) -> kv_pb2.PutResponse:
-    request = kv_pb2.PutRequest(key=name.encode(), value=value.encode(), **more)  # type: ignore[arg-type]  # fields of the message
-    response = await api.call("KV/Put", request, kv_pb2.PutResponse)
-    assert isinstance(response, kv_pb2.PutResponse)
-    return response
-
-
-async def range_(api: Api, **fields: object) -> kv_pb2.RangeResponse:
-    request = kv_pb2.RangeRequest(**fields)  # type: ignore[arg-type]  # fields of the message
-    response = await api.call("KV/Range", request, kv_pb2.RangeResponse)
-    assert isinstance(response, kv_pb2.RangeResponse)
-    return response
-
-
-async def txn(api: Api, request: kv_pb2.TxnRequest) -> kv_pb2.TxnResponse:
-    response = await api.call("KV/Txn", request, kv_pb2.TxnResponse)
-    assert isinstance(response, kv_pb2.TxnResponse)
-    return response
-
-
-def put_op(name: str, value: str = "v") -> kv_pb2.RequestOp:
-    return kv_pb2.RequestOp(put=kv_pb2.PutRequest(key=name.encode(), value=value.encode()))
-
-
-async def refused(coroutine: object) -> tuple[grpc.StatusCode, str, dict[str, str]]:
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
-        await coroutine  # type: ignore[misc]  # a coroutine of any type
-    return error_of(caught.value)
+from tests.unit.api.calls import key, prefix, put, put_op, range_, refused, txn
+from tests.unit.api.conftest import Api
 
 
 async def test_put_get_and_delete(api: Api) -> None:

@@ -17,8 +17,8 @@ from coordinator.state.machine import StateMachine
 from coordinator_client.pb import channel_pb2, common_pb2, kv_pb2, session_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
 from tests.support.waiting import idle, until
+from tests.unit.api.calls import key, prefix, range_
 from tests.unit.api.conftest import SMALL, Api, error_of, serving
-from tests.unit.api.test_kv import key, prefix, range_
 
 
 def put(name: str, value: bytes = b"v", **more: Any) -> kv_pb2.PutRequest:

@@ -13,30 +13,8 @@ from coordinator.state.commands import Put, SessionOpen, Write
 from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import session_pb2 as pb
 from tests.support.waiting import idle, until
+from tests.unit.api.calls import closed, got, key, opened, put, range_, refused
 from tests.unit.api.conftest import Api, error_of
-from tests.unit.api.test_kv import key, put, range_, refused
-
-
-async def opened(api: Api, **fields: Any) -> pb.SessionOpenResponse:
-    fields.setdefault("ttl_ms", 10_000)
-    request = pb.SessionOpenRequest(**fields)
-    response = await api.call("Session/Open", request, pb.SessionOpenResponse)
-    assert isinstance(response, pb.SessionOpenResponse)
-    return response
-
-
-async def closed(api: Api, session_id: int) -> pb.SessionCloseResponse:
-    request = pb.SessionCloseRequest(id=session_id)
-    response = await api.call("Session/Close", request, pb.SessionCloseResponse)
-    assert isinstance(response, pb.SessionCloseResponse)
-    return response
-
-
-async def got(api: Api, session_id: int) -> pb.SessionGetResponse:
-    request = pb.SessionGetRequest(id=session_id)
-    response = await api.call("Session/Get", request, pb.SessionGetResponse)
-    assert isinstance(response, pb.SessionGetResponse)
-    return response
 
 
 async def test_closing_a_session_deletes_its_keys(api: Api) -> None:

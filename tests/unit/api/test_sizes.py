@@ -17,7 +17,7 @@ from coordinator.work.scheduler import TURN_S
 from coordinator_client.pb import kv_pb2
 from tests.support.bus import Bus
 from tests.support.waiting import soon
-from tests.unit.state.test_archive import random_command, run
+from tests.unit.state.archive_commands import random_command, run
 from tests.unit.state.workload import examples, seeds
 
 pytestmark = pytest.mark.virtual_clock

@@ -6,9 +6,9 @@ import asyncio
 
 from coordinator.state.commands import Put, Write
 from coordinator_client.pb import kv_pb2, watch_pb2
+from tests.unit.api.calls import key, prefix, put
 from tests.unit.api.conftest import Api
-from tests.unit.api.test_kv import key, prefix, put
-from tests.unit.api.test_watch import Client
+from tests.unit.api.watch_client import Client
 
 
 async def test_grouped_watches_share_messages(api: Api) -> None:

@@ -18,13 +18,9 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Command, Compact, DeleteRange, Put, Selector, Txn, Write
 from tests.support.bus import Bus
 from tests.support.waiting import soon
+from tests.unit.catalog.definitions import definition
 
 pytestmark = pytest.mark.virtual_clock
-
-
-def definition(id: str, address: str = "10.0.0.1", service: str = "pay") -> Put:
-    value = b'{"address": "%s", "port": 80}' % address.encode()
-    return Put(f"/services/{service}/instances/{id}".encode(), value)
 
 
 def state(id: str, status: str) -> Put:

@@ -11,7 +11,7 @@ from coordinator.errors import RequestError
 from coordinator.state.commands import Put, RequestId, SessionOpen, Txn, Write
 from coordinator.state.results import RangeResult
 from tests.support.bus import Bus
-from tests.unit.catalog.test_catalog import definition
+from tests.unit.catalog.definitions import definition
 
 DEFINITION, STATE = b"/services/pay/instances/a", b"/services/pay/state/a"
 WRITE = change_of_state(DEFINITION, STATE, "draining", "")

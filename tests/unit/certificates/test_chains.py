@@ -14,10 +14,8 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import Mock
 
-import grpc
 import pytest
 import structlog.testing
 from cryptography import x509
@@ -36,12 +34,22 @@ from coordinator_client._transport.tls_probe import GREETING
 from coordinator_common.certificates import reloading
 from coordinator_common.certificates import tls as library_tls
 from coordinator_common.certificates.chains import LENGTH_MAX
-from coordinator_common.certificates.tls import CurrentContext, Tls, fault_of_own_certificate
+from coordinator_common.certificates.tls import Tls, fault_of_own_certificate
 from coordinator_common.certificates.x509 import parse_pem
 from tests.support.company import ENDING, EXPIRED, FUTURE, Issued, install
 from tests.support.hosts import SERVERS
 from tests.support.waiting import until
-from tests.unit.net.grpc.echoing import put, serving
+from tests.unit.certificates.handshakes import (
+    NODES,
+    TLS_1_2,
+    TLS_1_3,
+    admitted_by_member,
+    client_of,
+    is_served,
+    library,
+    shake_hands,
+)
+from tests.unit.net.grpc.echoing import serving
 
 ROOT = Issued("Root CA", days=(-1, 3650))
 POLICY = Issued("Policy CA", ROOT)
@@ -49,7 +57,6 @@ OURS, OTHER = Issued("Our CA", POLICY), Issued("Other CA", ROOT)
 OLD = Issued("Our CA", POLICY, EXPIRED, key_of=OURS)
 SOON = Issued("Our CA", POLICY, ENDING, key_of=OURS)
 ANN, EVE = Issued("ann", OURS), Issued("eve", OTHER)
-NODES = Issued("Nodes CA")
 NODE = Issued("n1", NODES)
 REISSUED = Issued("Other CA", ROOT, key_of=OTHER)
 CROSSED = Issued("Root CA", NODES, EXPIRED, key_of=ROOT)
@@ -62,7 +69,6 @@ PARTNER = Issued("Partner CA", FOREIGN)
 EXPIRED_PARTNER = Issued("Partner CA", FOREIGN, EXPIRED, key_of=PARTNER)
 PARTNER_FOR_SERVERS = Issued("Partner CA", FOREIGN, key_of=PARTNER, only="SERVER_AUTH")
 GUEST = Issued("guest", PARTNER)
-TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 
 
 @pytest.fixture(autouse=True)
@@ -75,53 +81,6 @@ def pass_days(monkeypatch, days):
     """Advances Python's clock by some days. OpenSSL still uses the real time."""
     later_s = time.time() + days * DAY_S
     monkeypatch.setattr(time, "time", lambda: later_s)
-
-
-def library(files):
-    return CurrentContext(Tls(files[2], *files[:2]))
-
-
-def client_of(folder, shown, trusted=NODES, version=TLS_1_3):
-    context = library(install(folder / "client", shown, trusted)).get()
-    context.maximum_version = version
-    return context
-
-
-def shake_hands(context, encryption, session=None):
-    """Returns the client's end of a connection, and the node's as a transport. Raises ssl.SSLError."""
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = context.wrap_bio(down, up, server_hostname="localhost", session=session)
-    server = encryption.context.wrap_bio(up, down, server_side=True)
-    for end in (client, server) * 3:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            end.do_handshake()
-            end.read()
-    return client, SimpleNamespace(get_extra_info={"ssl_object": server}.get)
-
-
-def admitted_by_member(context, tls):
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client, stream = context.wrap_bio(down, up, server_hostname="localhost"), tls.open(dialed=False)
-    while not stream.established:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            client.do_handshake()
-        try:
-            stream.receive(up.read(), bytearray())
-        except ssl.SSLError:
-            return False
-        down.write(stream.take())
-    return not tls.refusal(stream, new=True)
-
-
-async def is_served(port, files, *options):
-    credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in reversed(files)))
-    options = (("grpc.use_local_subchannel_pool", 1), *options)
-    async with grpc.aio.secure_channel(f"127.0.0.1:{port}", credentials, options) as channel:
-        try:
-            return bool(await channel.unary_unary("/test.Service/Echo")(put(b"x"), timeout=30))
-        except grpc.aio.AioRpcError as error:
-            assert error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED)
-            return False
 
 
 PEERS: dict[str, tuple[list[Issued | bytes], list[Issued], bool]] = {

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 
 import pytest
-from cryptography import x509
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
@@ -19,12 +18,7 @@ from coordinator.errors import ConfigError
 from coordinator.net.encryption import Encryption
 from tests.support.certificates import needs_openssl
 from tests.support.company import NAMES, Issued, install
-
-ROOT = Issued("Root CA")
-OURS, OTHER = Issued("Our CA", ROOT), Issued("Other CA", ROOT)
-NODE, ANN = Issued("n1", OURS), Issued("ann", OURS, serial=0xA1B2)
-LIST = OURS.revokes(ANN)
-LIST_IN_DER = x509.load_pem_x509_crl(LIST).public_bytes(Encoding.DER)
+from tests.unit.certificates.samples import ANN, LIST, LIST_IN_DER, NODE, OTHER, OURS, ROOT
 
 
 def reload_error(tls):

@@ -11,14 +11,14 @@ from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption
 from tests.support.company import EXPIRED, FUTURE, Issued, install
 from tests.support.hosts import SERVERS
-from tests.unit.certificates.test_chains import (
+from tests.unit.certificates.handshakes import (
     admitted_by_member,
     client_of,
     is_served,
     library,
     shake_hands,
 )
-from tests.unit.certificates.test_mistakes import LIST_IN_DER
+from tests.unit.certificates.samples import LIST_IN_DER
 from tests.unit.net.grpc.echoing import serving
 
 ROOT, RETIRED = Issued("Root CA"), Issued("Retired CA")

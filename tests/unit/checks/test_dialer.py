@@ -14,15 +14,7 @@ from coordinator.net.outbound.resolver import (
 from coordinator_common.names import look_up
 from tests.support.loopback import need_addresses
 from tests.support.waiting import idle, until
-from tests.unit.checks.test_http_probe import Web, answer
-from tests.unit.checks.test_probes import probe, prober
-
-
-def repeat_addresses(monkeypatch, times):
-    async def resolve(_, host, port, timeout_s):
-        return look_up(host, port) * times
-
-    monkeypatch.setattr(Resolver, "resolve", resolve)
+from tests.unit.checks.probing import Web, answer, probe, prober, repeat_addresses
 
 
 def redirect(url):

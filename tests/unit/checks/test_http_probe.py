@@ -7,7 +7,6 @@ import contextlib
 import socket
 import ssl
 import subprocess
-from collections.abc import AsyncIterator
 
 import pytest
 
@@ -19,42 +18,10 @@ from coordinator.settings.core import Limits
 from coordinator_common.names import look_up
 from coordinator_common.services.check_definitions import parse_check
 from tests.support.ports import NOWHERE
+from tests.unit.checks.probing import Web, answer
 from tests.unit.checks.stage import target
 
 BODY_MAX = 4096
-
-
-class Web:
-    """Answers each request with the same bytes, and records the requests."""
-
-    def __init__(self, answer: bytes) -> None:
-        self.answer = answer
-        self.asked = b""
-        self.ended = asyncio.Event()
-
-    @contextlib.asynccontextmanager
-    async def serving(self) -> AsyncIterator[int]:
-        web = self
-
-        class Connection(asyncio.Protocol):
-            def connection_made(self, transport: asyncio.BaseTransport) -> None:
-                assert isinstance(transport, asyncio.Transport)
-                self.transport = transport
-
-            def data_received(self, data: bytes) -> None:
-                web.asked += data
-                if b"\r\n\r\n" in web.asked:
-                    self.transport.write(web.answer)
-
-            def connection_lost(self, error: Exception | None) -> None:
-                web.ended.set()
-
-        server = await asyncio.get_running_loop().create_server(Connection, "127.0.0.1", 0)
-        try:
-            yield int(server.sockets[0].getsockname()[1])
-            await asyncio.wait_for(self.ended.wait(), 5)
-        finally:
-            server.close()
 
 
 async def run(port: int, *, quotes: bool = False, **fields: object) -> str | None:
@@ -73,11 +40,6 @@ async def ask(answer: bytes, *, quotes: bool = False, **fields: object) -> tuple
     async with web.serving() as port:
         wrong = await run(port, quotes=quotes, **fields)
         return wrong, web.asked.replace(b":%d" % port, b":PORT")
-
-
-def answer(status: int = 200, body: bytes = b"", headers: bytes = b"") -> bytes:
-    length = b"Content-Length: %d\r\n" % len(body)
-    return b"HTTP/1.1 %d x\r\n" % status + length + headers + b"\r\n" + body
 
 
 async def test_the_request_follows_the_definition() -> None:

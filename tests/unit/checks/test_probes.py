@@ -3,37 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import socket
 import threading
-from collections.abc import AsyncIterator
-from typing import Any
 
 import pytest
 
-from coordinator.checks.probes import NOTE_SIZE_MAX, Forbidden, NotRun, Prober, Unreached, one_line
-from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
-from coordinator.settings.core import Limits
-from coordinator_common.services.check_definitions import parse_check
+from coordinator.checks.probes import NOTE_SIZE_MAX, Forbidden, NotRun, Unreached, one_line
+from coordinator.net.outbound.resolver import Address
 from tests.support.clocks import freeze
 from tests.support.loopback import need_addresses
+from tests.unit.checks.probing import probe, prober
 from tests.unit.checks.stage import target
-
-
-@contextlib.asynccontextmanager
-async def prober(networks: tuple[str, ...] = ()) -> AsyncIterator[Prober]:
-    made = Prober(Resolver(AllowedNetworks(networks)), 1024)
-    try:
-        yield made
-    finally:
-        await made.close()
-
-
-async def probe(prober: Prober, port: int, **fields: Any) -> str | None:
-    return await prober.probe(
-        parse_check(fields, "127.0.0.1", port, Limits().check_interval_ms_min)
-    )
 
 
 async def test_tcp() -> None:

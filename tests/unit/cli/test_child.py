@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from coordctl.processes.child import Child
-
-RUN = "import sys; from coordctl.processes.child import Child; sys.exit(Child(sys.argv[1:]).run())"
+from tests.unit.cli.processes import DETACHED, RUN, exists, linux_only
 
 
 @pytest.mark.ci
@@ -167,17 +166,6 @@ def test_a_command_stays_cut_short() -> None:
     answers = [False]
     child = Child(["sleep", "60"], may_run=lambda: answers.pop() if answers else True)
     assert child.run() == 143 and child.cut_short
-
-
-linux_only = pytest.mark.skipif(
-    sys.platform != "linux", reason="other systems have nothing like it"
-)
-DETACHED = "setsid sh -c 'echo ready; echo $$; exec sleep 60'"
-"""A command that runs in its own session, as under `su -c`."""
-
-
-def exists(pid: int) -> bool:
-    return Path("/proc", str(pid)).exists()
 
 
 def slow(*values: object):

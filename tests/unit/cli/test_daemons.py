@@ -23,9 +23,9 @@ from coordctl.processes.child import NAMED_MAX
 from coordinator_client import Client, connect
 from coordinator_client._process import clock
 from tests.support.waiting import wait_until
-from tests.unit.cli.test_child import linux_only
-from tests.unit.cli.test_job_control import CTRL_C, PLACES, Terminal, state_of
-from tests.unit.cli.test_job_control import terminal as terminal
+from tests.unit.cli.processes import linux_only
+from tests.unit.cli.terminals import CTRL_C, PLACES, Terminal, state_of
+from tests.unit.cli.terminals import terminal as terminal
 from tests.unit.client.stage import StageThread
 
 pytestmark = linux_only

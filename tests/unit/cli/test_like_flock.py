@@ -12,8 +12,8 @@ import uuid
 
 import pytest
 
-from tests.unit.cli.test_job_control import CTRL_C, CTRL_Z, ECHO, Terminal
-from tests.unit.cli.test_job_control import terminal as terminal
+from tests.unit.cli.terminals import CTRL_C, CTRL_Z, ECHO, Terminal
+from tests.unit.cli.terminals import terminal as terminal
 from tests.unit.client.stage import StageThread
 
 pytestmark = [

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import signal
-import subprocess
-import sys
 from collections.abc import Iterator
 
 import pytest
@@ -18,12 +15,10 @@ from coordctl.processes.job import Job
 from coordinator_client import Client, Session, connect
 from coordinator_client._process import clock
 from tests.support.waiting import wait_until
-from tests.unit.cli.test_child import DETACHED, exists, linux_only
+from tests.unit.cli.processes import DETACHED, SHOW, contenders, exists, linux_only, locking
 from tests.unit.client.stage import StageThread
 
 pytestmark = pytest.mark.ci
-
-SHOW = ("--", "sh", "-c", 'echo "$COORDINATOR_LOCK_FENCE $COORDINATOR_LOCK_KEY"; read line; exit 7')
 
 
 @pytest.fixture
@@ -36,28 +31,6 @@ def stage() -> Iterator[StageThread]:
 def client(stage: StageThread) -> Iterator[Client]:
     with connect(stage.addresses, timeout_s=30) as client:
         yield client
-
-
-@contextlib.contextmanager
-def locking(stage: StageThread, *arguments: str) -> Iterator[subprocess.Popen[str]]:
-    program = (sys.executable, "-m", "coordinator_client.cli", "--endpoints", stage.addresses)
-    pipe = subprocess.PIPE
-    with subprocess.Popen(
-        [*program, "lock", "job", *arguments],
-        stdin=pipe,
-        stdout=pipe,
-        stderr=pipe,
-        text=True,
-        start_new_session=True,
-    ) as running:
-        try:
-            yield running
-        finally:
-            running.kill()
-
-
-def contenders(client: Client):
-    return client.range("/locks/job/", prefix=True).kvs
 
 
 def test_the_command_runs_while_the_lock_is_held(stage: StageThread, client: Client) -> None:

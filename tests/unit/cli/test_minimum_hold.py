@@ -12,7 +12,7 @@ from coordinator.node.health.clock import ClusterClock
 from coordinator_client import Lock, errors
 from tests.support.waiting import wait_until
 from tests.unit.cli.live import Live
-from tests.unit.cli.test_locks import SHOW, contenders, locking
+from tests.unit.cli.processes import SHOW, contenders, locking
 
 pytestmark = pytest.mark.ci
 

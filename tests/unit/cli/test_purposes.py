@@ -6,7 +6,7 @@ import contextlib
 import random
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 from click.testing import CliRunner
@@ -22,11 +22,10 @@ from coordinator.state.accounts import Need
 from coordinator.state.model import Access
 from coordinator_client import Client, PermissionDenied, connect
 from coordinator_common.purposes import LAYOUT, PURPOSES
+from tests.unit.cli.purpose_uses import USES, WAIT_S
 from tests.unit.client.stage import StageThread
 
 pytestmark = pytest.mark.ci
-
-WAIT_S = 20
 
 
 class Team:
@@ -70,39 +69,6 @@ def team(cluster: Team) -> Iterator[Team]:
     cluster.root.grant_role("ann", "team")
     yield cluster
     cluster.root.delete_role("team")
-
-
-def enter(block: contextlib.AbstractContextManager) -> None:
-    with block:
-        pass
-
-
-def use_queue(client: Client, name: str) -> None:
-    client.queue(name).put("x")
-    client.queue(name).take(timeout_s=WAIT_S)
-
-
-USES: dict[str, Callable[[Client, str], object]] = {
-    "key": lambda client, name: client.put(f"/{name}/price", "1"),
-    "lock": lambda client, name: enter(client.lock(f"{name}.stock")),
-    "semaphore": lambda client, name: enter(client.semaphore(name, 2)),
-    "election": lambda client, name: client.election(name).leader(),
-    "counter": lambda client, name: client.counter(f"{name}.visits").add(1),
-    "barrier": lambda client, name: client.barrier(name).wait(timeout_s=WAIT_S),
-    "double barrier": lambda client, name: enter(client.double_barrier(name, 1)),
-    "queue": lambda client, name: use_queue(client, f"{name}.orders"),
-    "topic": lambda client, name: client.topic(f"{name}.news").publish("x"),
-    "channel": lambda client, name: client.publish(f"{name}.news", "x"),
-    "flag": lambda client, name: client.put_flag(
-        f"{name}.sale", {"variants": {"on": True}, "defaultVariant": "on"}
-    ),
-    "setting": lambda client, name: client.put(f"/config/{name}/default.yaml", "a: 1"),
-    "settings": lambda client, name: enter(client.config(name)),
-    "registration": lambda client, name: enter(client.register(name, "10.0.0.7", 80)),
-    "discovery": lambda client, name: enter(client.discover(name)),
-    "znode": lambda client, name: client.put(f"/zk/{name}/a", "1"),
-    "key of Consul": lambda client, name: client.put(f"/consul/{name}/a", "1"),
-}
 
 
 def test_one_grant_gives_an_application_its_own_things_and_no_others(team: Team) -> None:

@@ -7,6 +7,7 @@ of the caller. `StageThread` runs a `Stage` in a thread, for the blocking client
 from __future__ import annotations
 
 import asyncio
+import json
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Self, TypeVar
@@ -177,3 +178,8 @@ class StageThread:
 
     def elect(self, leader: int | None) -> None:
         self.run(lambda: self.stage.elect(leader))
+
+
+def definition(on: bool, **fields: Any) -> str:
+    variants = {"on": True, "off": False}
+    return json.dumps({"variants": variants, "defaultVariant": "on" if on else "off"} | fields)

@@ -17,10 +17,9 @@ from coordinator_client._async import watch
 from coordinator_client._model import calls
 from coordinator_client._transport import io_async as io
 from tests.support.waiting import until
-from tests.unit.client.connection.test_login import prepare
+from tests.unit.client.connection.accounts import prepare
 from tests.unit.client.scripted import scripted
-from tests.unit.client.stage import Stage
-from tests.unit.client.test_flags import definition
+from tests.unit.client.stage import Stage, definition
 
 VIEWS = {
     "flags": lambda client, folder: client.flags(keep_in=folder / "flags"),

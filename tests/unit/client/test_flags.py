@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import time
 from decimal import Decimal
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
 from uuid import UUID
 
 import pytest
@@ -19,14 +17,9 @@ from coordinator_client import Client, InvalidArgument, Put, Unavailable, aio
 from coordinator_common.flags import use
 from coordinator_common.flags.table import FlagTable
 from tests.unit.client.children import in_child
-from tests.unit.client.stage import Stage
+from tests.unit.client.stage import Stage, definition
 
 WAIT_S = 10
-
-
-def definition(on: bool, **fields: Any) -> str:
-    variants = {"on": True, "off": False}
-    return json.dumps({"variants": variants, "defaultVariant": "on" if on else "off"} | fields)
 
 
 async def put(client: aio.Client, flags: aio.Flags, name: str, value: str) -> None:
@@ -149,13 +142,13 @@ async def test_the_last_evaluation_is_reported(client: aio.Client) -> None:
 
 
 async def test_a_new_definition_is_checked(client: aio.Client) -> None:
-    for name, definition in (
+    for name, invalid in (
         ("a", {}),
         ("a", {"variants": {"x": 1}, "x": 1}),
         ("", {"variants": {"x": 1}}),
     ):
         with pytest.raises(InvalidArgument, match="the definition of flag"):
-            await client.put_flag(name, definition)
+            await client.put_flag(name, invalid)
     with pytest.raises(InvalidArgument, match="written as JSON"):
         await client.put_flag("a", {"variants": {"x": object()}})
 

@@ -18,7 +18,7 @@ from coordinator.consensus.codec import (
     Vote,
 )
 from coordinator.consensus.engine.engine import Engine
-from coordinator.consensus.interface import Peer, Role
+from coordinator.consensus.interface import AddLearner, MemberChange, Peer, Role
 from coordinator.consensus.journal import REGULAR
 from coordinator.consensus.notices import Notice, read_notice
 from coordinator.consensus.settings import EngineSettings
@@ -232,3 +232,19 @@ class Stage:
             self.receive(member, Vote(term))
         await self.settle()
         return term
+
+
+FOURTH = AddLearner(4, "n4", "127.0.0.1:4")
+
+
+async def change(
+    stage: Stage, change: MemberChange, *, force: bool = False, timeout_s: float = 5.0
+) -> None:
+    """Makes a change, which two followers acknowledge."""
+    task = asyncio.create_task(
+        stage.engine.change_members(change, force=force, timeout_s=timeout_s)
+    )
+    await stage.settle()
+    for member in (2, 3):
+        stage.acknowledge(member, stage.engine.status.last_index)
+    await task

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.consensus.codec import Append, PreVote, RemovalNotice, TermNotice
-from coordinator.consensus.interface import AddLearner, MemberChange, Move, Peer, Promote, Remove
+from coordinator.consensus.interface import Move, Peer, Promote, Remove
 from coordinator.consensus.journal import MEMBERS
 from coordinator.consensus.member_set import (
     encode_member_set,
@@ -15,29 +15,15 @@ from coordinator.consensus.member_set import (
     without,
 )
 from coordinator.errors import MemberRemoved, OutcomeUnknown, RequestError
-from tests.unit.consensus.stage import Stage, make_peers
+from tests.unit.consensus.stage import FOURTH, Stage, change, make_peers
 
 THREE = member_set_of(make_peers(3))
-FOURTH = AddLearner(4, "n4", "127.0.0.1:4")
 FOUR = with_learner(THREE, Peer(4, "n4", "127.0.0.1:4"))
 LEFT = without(FOUR, 2)
 
 
 def entry_of(member_set: object) -> bytes:
     return MEMBERS + encode_member_set(member_set)  # type: ignore[arg-type]  # one of the above
-
-
-async def change(
-    stage: Stage, change: MemberChange, *, force: bool = False, timeout_s: float = 5.0
-) -> None:
-    """Makes a change, which two followers acknowledge."""
-    task = asyncio.create_task(
-        stage.engine.change_members(change, force=force, timeout_s=timeout_s)
-    )
-    await stage.settle()
-    for member in (2, 3):
-        stage.acknowledge(member, stage.engine.status.last_index)
-    await task
 
 
 def only_answers(stage: Stage, *members: int) -> None:

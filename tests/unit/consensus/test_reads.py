@@ -22,8 +22,7 @@ from coordinator.consensus.codec import (
 )
 from coordinator.consensus.engine.reads import Reads
 from coordinator.consensus.interface import Promote, Remove
-from tests.unit.consensus.stage import Stage
-from tests.unit.consensus.test_membership import FOURTH, change
+from tests.unit.consensus.stage import FOURTH, Stage, change
 
 
 async def lead(stage: Stage) -> int:

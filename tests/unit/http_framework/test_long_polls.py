@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 from coordinator.http_framework.long_polls import wait_for_change
 from tests.support.bus import Bus
-from tests.unit.node.test_feed import KEYS, keys_in, put
+from tests.unit.node.writes import KEYS, keys_in, put
 
 
 async def test_changes_that_are_no_news_do_not_end_the_wait():

@@ -7,30 +7,16 @@ import pytest
 from coordinator.errors import RequestError
 from coordinator.node.serving.feed import Reload, follow, follow_prefix
 from coordinator.settings.core import Limits
-from coordinator.state.commands import Compact, Put, Write
-from coordinator.state.view import with_prefix
+from coordinator.state.commands import Compact
 from tests.support.bus import Bus
+from tests.unit.node.writes import KEYS, keys_in, propose, put
 
-KEYS = with_prefix(b"/a/")
 SHORT_QUEUES = Limits(watch_backlog_batches_max=2)
-
-
-async def propose(node, command):
-    return await node.propose(command, asyncio.get_running_loop().time() + 5)
-
-
-async def put(node, *keys):
-    for key in keys:
-        await propose(node, Write(Put(key, b"")))
 
 
 async def lose_changes(node):
     await put(node, b"/a/1", b"/a/2", b"/a/3", b"/a/4")
     await propose(node, Compact(node.state.revision))
-
-
-def keys_in(batches):
-    return [event.key for batch in batches for event in batch.events]
 
 
 async def test_a_follower_reloads_after_compaction_and_goes_on():

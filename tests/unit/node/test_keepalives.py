@@ -21,7 +21,8 @@ from coordinator.node.sessions import keepalives
 from coordinator.state.commands import SessionClose
 from coordinator.state.model import CONFIRMING_REQUESTS_VERSION
 from tests.support.bus import Bus
-from tests.unit.node.test_sessions import TTL_MS, bus, opened, soon, ttls
+from tests.support.waiting import soon
+from tests.unit.node.sessions import TTL_MS, bus, opened, ttls
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 
 import pytest
 
@@ -20,32 +20,17 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Batch, Cause
-from coordinator.state.results import Failure, RangeResult, SessionResult
+from coordinator.state.results import Failure, RangeResult
 from tests.support.bus import Bus
 from tests.support.clocks import freeze, now
 from tests.support.waiting import soon, until
+from tests.unit.node.sessions import TTL_MS, opened, ttls
+from tests.unit.node.sessions import bus as bus
 
 pytestmark = pytest.mark.virtual_clock
 
-TTL_MS = 400
 SLACK_S = 0.05
 """How late a session may end."""
-
-
-@pytest.fixture
-async def bus() -> AsyncIterator[Bus]:
-    async with Bus() as bus:
-        yield bus
-
-
-def ttls(renewals: Sequence[Renewal]) -> list[int]:
-    return [renewal.ttl_ms for renewal in renewals]
-
-
-async def opened(bus: Bus, session_id: int, ttl_ms: int = TTL_MS, node: int = 1) -> int:
-    outcome = await bus.nodes[node].propose(SessionOpen(session_id, ttl_ms), soon())
-    assert isinstance(outcome.result, SessionResult)
-    return session_id
 
 
 async def wait_until_ended(bus: Bus, session_id: int, within_s: float) -> float:

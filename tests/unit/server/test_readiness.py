@@ -21,7 +21,7 @@ from coordinator.settings.core import Member, Settings
 from coordinator.state.model import VERSION
 from tests.support.hosts import HOST
 from tests.support.waiting import until
-from tests.unit.server.test_server import config, free_port, make, put
+from tests.unit.server.servers import config, free_port, make, put
 
 
 @pytest.fixture

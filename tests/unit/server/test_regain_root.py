@@ -13,7 +13,7 @@ from coordinator.errors import NotYet
 from coordinator.server import regain_root
 from coordinator.server.regain_root import REQUEST, Request, take
 from coordinator.tools.recovery import regain_root as command
-from tests.unit.server.test_host import running
+from tests.unit.server.hosting import running
 
 
 @pytest.mark.ci

@@ -32,7 +32,7 @@ from coordinator_common.certificates.revoked import ROOT, identify, identify_pem
 from coordinator_common.certificates.x509 import parse
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import soon, until
-from tests.unit.server.test_host import Toy, running, tls_flags
+from tests.unit.server.hosting import Toy, running, tls_flags
 
 pytestmark = needs_openssl
 

@@ -33,7 +33,7 @@ from coordinator_client.pb import kv_pb2, watch_pb2
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until
 from tests.unit.access.conftest import ACCOUNTS
-from tests.unit.server.test_host import Line
+from tests.unit.server.hosting import Line
 from tests.unit.server.toy import TOY, ToySettings
 from tests.unit.shares.conftest import run
 

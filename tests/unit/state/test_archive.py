@@ -28,22 +28,18 @@ from coordinator.state.model import Cause, Stamp
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.results import Code, Failure
 from coordinator.state.view import with_prefix
+from tests.unit.state.archive_commands import (
+    ARCHIVED,
+    OTHER,
+    SELECTORS,
+    A,
+    B,
+    random_command,
+    run,
+)
 from tests.unit.state.workload import bundle, examples, seeds
 
-A, B, OTHER = b"/config/app/a", b"/config/app/b", b"/config/other/a"
 APP = with_prefix(b"/config/app/")
-ARCHIVED = [A, B, OTHER, b"/config/", b"/config/app/", b"/config/loose", b"/flags/x", b"/flags/y"]
-GROUPS = [b"/config/", b"/config/app/", b"/config/other/", b"/flags/"]
-SELECTORS = [
-    *map(Selector, ARCHIVED),
-    *map(with_prefix, (*GROUPS, b"/config/a")),
-    Selector(B, OTHER),
-]
-
-
-def run(machine, *commands, time_ms=1):
-    machine.apply(bundle(commands, time_ms))
-    return machine.revision
 
 
 def put(machine, key, value):
@@ -199,22 +195,6 @@ def test_the_format_is_unchanged(machine):
         "70702f6102030000000e9206919a00000000000000020100"
     )
     assert machine.digest() == "82d0a41f4fe0bdb4f124b05d3687b7d6"
-
-
-def random_command(chance, revision):
-    key, dice = chance.choice([*ARCHIVED, b"/busy"]), chance.random()
-    if dice < 0.45:
-        return Write(Put(key, b"%d" % revision))
-    if dice < 0.55:
-        return Write(Txn((), tuple(Put(each, b"t") for each in chance.sample(ARCHIVED, 3))))
-    if dice < 0.7:
-        return Write(DeleteRange(chance.choice(SELECTORS), cause=chance.choice(list(Cause))))
-    if dice < 0.78:
-        return Compact(revision - chance.randrange(4))
-    if dice < 0.83:
-        return UseVersion(3)
-    groups = tuple(chance.sample(GROUPS, chance.choice((0, 0, 0, 1))))
-    return TrimArchive(((key, chance.randrange(revision + 1)),), groups)
 
 
 @pytest.mark.ci

@@ -8,45 +8,22 @@ import pytest
 from coordinator.state.accounts import stored_account
 from coordinator.state.commands import (
     AddUser,
-    ChangeAccounts,
     ChangePassword,
     DeleteUser,
-    EnableAuth,
     GrantRole,
-    Put,
     RequestId,
     SessionClose,
     SessionOpen,
     Txn,
-    UseVersion,
     Write,
 )
 from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.state.digest import encode
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import DELETED, IDENTITY_VERSION, SYSTEM, User
+from coordinator.state.model import DELETED, IDENTITY_VERSION, User
 from coordinator.state.results import Code, Failure
-from tests.unit.state.workload import bundle
+from tests.unit.state.users import change, run, with_ann
 from tests.unit.work.costs import MIB, measured
-
-
-def run(machine: StateMachine, *commands):
-    return machine.apply(bundle(commands)).outcomes[-1].result
-
-
-def change(machine: StateMachine, *changes) -> None:
-    run(machine, *(ChangeAccounts(each, SYSTEM) for each in changes))
-
-
-def with_ann(version: int) -> StateMachine:
-    machine = StateMachine()
-    run(machine, UseVersion(version))
-    change(machine, AddUser("root"), GrantRole("root", "root"), AddUser("ann"), EnableAuth(b"key"))
-    run(machine, SessionOpen(1, 1000, None, (), "ann"), SessionOpen(2, 1000, None, (), "root"))
-    run(
-        machine, Write(Txn((), ()), RequestId(1, 1, 0), "ann"), Write(Put(b"k", b""), author="root")
-    )
-    return machine
 
 
 @pytest.mark.parametrize(

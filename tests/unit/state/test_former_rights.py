@@ -13,7 +13,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import FORMER_RIGHTS_VERSION, VERSION, Access, Permission
 from coordinator.state.results import Failure
 from coordinator.state.view import prefix_end
-from tests.unit.state.test_deleted_users import change, run, with_ann
+from tests.unit.state.users import change, run, with_ann
 
 FOLDERS = [b"/services/", b"/services/a/", b"/services/b/", b"/system/machines/"]
 NEEDS = [Need(Access.WRITE, each, prefix_end(each)) for each in FOLDERS]

@@ -31,24 +31,11 @@ from coordinator.state.commands import (
 from coordinator.state.consul.sessions import WITHOUT_TTL_MS, record_key
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION, Access, Acl, Permission, is_system
-from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.results import Code, Problem, ZnodeError
-from tests.unit.state.test_new_cluster import load
-from tests.unit.state.workload import bundle
+from tests.unit.state.former_sessions import NOW_MS, restored, run
+from tests.unit.state.loading import load
 
-NOW_MS = 1_800_000_000_000
 EPHEMERAL = CreateZnode(b"/e", b"", (Acl(31, "world", "anyone"),), 1)
-
-
-def run(machine, command, time_ms=NOW_MS):
-    return machine.apply(bundle([command], time_ms)).outcomes[0].result
-
-
-def restored(machine):
-    new = load(list(as_new_cluster(machine, 1)))
-    run(new, LeaderElected(2, 9))
-    assert new.scrub().step(10**9).damaged == ()
-    return new
 
 
 def acquire(key, session):

@@ -11,7 +11,7 @@ from coordinator.state.keyspace import Keyspace
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Event, Head
 from coordinator.state.sessions import Sessions
-from tests.unit.state.test_keyspace import change
+from tests.unit.state.changes import change
 from tests.unit.state.workload import bundle
 
 

@@ -5,25 +5,9 @@ import pytest
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES
 from coordinator.state.history import DatedKeys, History
 from coordinator.state.keyspace import Keyspace, PastView
-from coordinator.state.model import Cause, Event, KeyValue
+from coordinator.state.model import KeyValue
 from coordinator.state.results import Code, Failure
-
-
-def change(keyspace: Keyspace, *changes: tuple[bytes, bytes | None], session: int = 0) -> None:
-    """Commits puts (key, value) and deletes (key, None) in one revision."""
-    revision = keyspace.revision + 1
-    events = []
-    for key, value in changes:
-        prev = keyspace.get(key)
-        if value is None:
-            events.append(Event(key, None, prev, Cause.DELETED))
-        elif prev is None:
-            kv = KeyValue(key, value, revision, revision, 1, session)
-            events.append(Event(key, kv, prev))
-        else:
-            kv = KeyValue(key, value, prev.create_revision, revision, prev.version + 1, session)
-            events.append(Event(key, kv, prev))
-    keyspace.commit(tuple(events))
+from tests.unit.state.changes import change
 
 
 def at(keyspace: Keyspace, revision: int) -> dict[bytes, bytes]:

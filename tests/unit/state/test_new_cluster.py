@@ -12,6 +12,7 @@ from coordinator.state.model import KeyValue, is_system
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.results import Code, Failure
 from coordinator.state.revision_jump import REVISION_MAX
+from tests.unit.state.loading import load
 from tests.unit.state.workload import bundle, entries
 
 BUMP = 10_000
@@ -21,12 +22,6 @@ def make(seed: int, length: int) -> StateMachine:
     machine = StateMachine()
     for entry in entries(seed, length):
         machine.apply(entry)
-    return machine
-
-
-def load(slices: list[bytes]) -> StateMachine:
-    machine = StateMachine()
-    machine.restore(machine.prepare(slices))
     return machine
 
 

@@ -8,8 +8,8 @@ from coordinator.state.commands import LeaderElected, Put, RequestId, SessionOpe
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import NONCES_VERSION
 from coordinator.state.results import Code
-from tests.unit.state.test_former_sessions import restored, run
-from tests.unit.state.test_new_cluster import load
+from tests.unit.state.former_sessions import restored, run
+from tests.unit.state.loading import load
 
 LARGEST = 2**64 - 1
 

@@ -11,7 +11,7 @@ from coordinator.state.model import RESTORED_LONG, VERSION
 from coordinator.state.new_cluster import _change_head, as_new_cluster
 from coordinator.state.results import Code
 from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT as BUMP
-from tests.unit.state.test_new_cluster import load
+from tests.unit.state.loading import load
 from tests.unit.state.workload import bundle
 
 NOW_US = 1_800_000_000_000_000

@@ -22,7 +22,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SET_BACK_VERSION, Acl, Head, SetBack
 from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.stamp_time import SET_BACK_MS_MIN, StampTime
-from tests.unit.state.test_new_cluster import load
+from tests.unit.state.loading import load
 from tests.unit.state.workload import bundle
 
 NOW_MS = 1_800_000_000_000

@@ -24,8 +24,8 @@ from coordinator_common import purposes
 from tests.support.bus import Bus
 from tests.support.hosting import listed
 from tests.unit.access.teams import HASH, Teams, consul_definition, eureka_definition, running
+from tests.unit.subtrees.in_process import InProcess
 from tests.unit.subtrees.locks import ConsulLock, EtcdLock, Lock, NativeLock, ZooKeeperLock
-from tests.unit.subtrees.test_plans import InProcess
 from tests.zookeeper import messages
 
 TEAMS = ("shop", "shop2")

@@ -6,25 +6,13 @@ import json
 import pytest
 
 from coordctl.subtrees import backups, mover
-from coordctl.subtrees.sources import READ, WRITE, Cluster
+from coordctl.subtrees.sources import READ, Cluster
 from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import VERSION
 from coordinator_client import errors
 from tests.unit.subtrees.conftest import ANNS, serving
-
-
-def before_writes(monkeypatch, act):
-    """Runs `act(number)` before each page that coordctl writes."""
-    loop, ask, count = asyncio.get_running_loop(), Cluster.ask, [0]
-
-    def asking(self, method, request):
-        if method is WRITE and not request.dry_run:
-            count[0] += 1
-            asyncio.run_coroutine_threadsafe(act(count[0]), loop).result(30)
-        return ask(self, method, request)
-
-    monkeypatch.setattr(Cluster, "ask", asking)
+from tests.unit.subtrees.writes import before_writes
 
 
 def between_reads(monkeypatch, act):

@@ -2,14 +2,13 @@
 
 import json
 
-import msgspec
 import pytest
 
 from coordinator.state import commands as c
-from coordinator.state.consul.sessions import Record
 from coordinator.state.model import SYSTEM, Access, Acl
 from coordinator.state.znodes.acls import OPEN
 from tests.unit.subtrees.conftest import ANNS, BOBS, serving
+from tests.unit.subtrees.writes import lock_for_consul
 
 pytestmark = pytest.mark.ci
 
@@ -323,16 +322,6 @@ async def test_before_the_upgrade_is_finalized_counters_are_kept_by_new_children
             assert len(counters) == 1 and 0 not in counters
         await old.delete("/zk/a/x/2")
         assert b"finalized" in await copy("/zk/c/", 412)
-
-
-async def lock_for_consul(place):
-    """Locks /consul/a/stays in session 7, which releases its keys, and /consul/a/ends in 8, which deletes them."""
-    for session, name in (7, b"stays"), (8, b"ends"):
-        record = msgspec.json.encode(Record(deletes=name == b"ends"))
-        put = c.DetailedPut(b"/consul/a/" + name, b"v", session, flags=5, lock_index=1)
-        await place.do(
-            c.ConsulSessionOpen(session, 600_000, record=record), c.Write(put, author=SYSTEM)
-        )
 
 
 @pytest.mark.parametrize("way", ["cp", "http copy", "export", "http export", "backup", "undo"])

@@ -19,7 +19,7 @@ from coordinator.subtrees.writing import Change, Mode, Outcome, Plan
 from coordinator_common.subtrees.items import AclEntry, Details, Item, ZnodeDetails
 from coordinator_common.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
 from tests.unit.subtrees.conftest import ANNS, BOBS
-from tests.unit.subtrees.test_details import lock_for_consul
+from tests.unit.subtrees.writes import lock_for_consul
 
 ROOT = Path(__file__).parents[3]
 ALIASED = b'{"address": "a", "port": 1, "checks": {"c": {"kind": "\\u0061lias", "id": "x"}}}'

@@ -19,18 +19,11 @@ from coordinator.state.znodes.acls import OPEN
 from coordinator_client import errors
 from tests.support.bus import Bus
 from tests.unit.subtrees.conftest import ANNS
-from tests.unit.subtrees.test_commands import before_writes
-from tests.unit.subtrees.test_undo import write
+from tests.unit.subtrees.in_process import InProcess
+from tests.unit.subtrees.writes import before_writes, write
 
 NEW, OLD = "/config/a/", "/config/z/"
 """The copies sort before their originals."""
-
-
-class InProcess:
-    """Stands in for the worker processes, which are slow to start."""
-
-    async def run(self, user, function, *arguments, limit_s):
-        return function(*arguments)
 
 
 @pytest.fixture(autouse=True)

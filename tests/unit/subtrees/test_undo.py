@@ -11,7 +11,7 @@ from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.subtrees import revisions
 from coordinator_client._sync import keys
 from tests.unit.subtrees.conftest import ANNS, BOBS
-from tests.unit.subtrees.test_commands import before_writes
+from tests.unit.subtrees.writes import before_writes, write
 
 pytestmark = pytest.mark.ci
 
@@ -23,16 +23,6 @@ async def delete(place, *arguments, **options):
     program, *words = shlex.split(done.stderr.removeprefix("to undo this: "))
     assert program == "coordctl"
     return words
-
-
-async def write(place, **values):
-    """Changes keys in one revision, which it returns. None deletes one."""
-    ops = (
-        c.DeleteRange(c.Selector(key.encode())) if value is None else c.Put(key.encode(), value)
-        for key, value in values.items()
-    )
-    await place.do(c.Write(c.Txn((), tuple(ops))))
-    return place.state.revision
 
 
 @pytest.mark.parametrize("in_parts", [[], ["--in-parts"]])

@@ -15,10 +15,9 @@ from coordinator.settings.core import Limits
 from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import registry_pb2 as pb
 from tests.support.waiting import until
+from tests.unit.api.calls import closed, opened, put, put_op, refused, txn
 from tests.unit.api.conftest import SMALL, Api, serving
-from tests.unit.api.registry.test_service import deregister, instance, register, set_state
-from tests.unit.api.test_kv import put, put_op, refused, txn
-from tests.unit.api.test_session import closed, opened
+from tests.unit.api.registry.calls import deregister, instance, register, set_state
 
 pytestmark = pytest.mark.ci
 

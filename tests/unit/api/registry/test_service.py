@@ -16,45 +16,12 @@ from coordinator.state.results import Failure
 from coordinator_client.pb import common_pb2
 from coordinator_client.pb import registry_pb2 as pb
 from tests.support.waiting import until
+from tests.unit.api.calls import closed, got, key, opened, prefix, put, range_, refused
 from tests.unit.api.conftest import Api, serving
-from tests.unit.api.test_kv import key, prefix, put, range_, refused
-from tests.unit.api.test_session import closed, got, opened
+from tests.unit.api.registry.calls import deregister, instance, register, set_state
 
 DEFINITION = "/services/pay/instances/p-1"
 STATE = "/services/pay/state/p-1"
-
-
-def instance(id: str = "p-1", service: str = "pay", **fields: Any) -> pb.Instance:
-    fields.setdefault("address", "10.0.0.7")
-    fields.setdefault("port", 8080)
-    return pb.Instance(service=service, id=id, **fields)
-
-
-async def register(
-    api: Api, described: pb.Instance | None = None, **fields: Any
-) -> pb.RegisterResponse:
-    if "session" not in fields:
-        fields.setdefault("ttl_ms", 10_000)
-    request = pb.RegisterRequest(instance=described or instance(), **fields)
-    response = await api.call("Registry/Register", request, pb.RegisterResponse)
-    assert isinstance(response, pb.RegisterResponse)
-    return response
-
-
-async def deregister(api: Api, id: str = "p-1", **fields: Any) -> pb.DeregisterResponse:
-    request = pb.DeregisterRequest(service="pay", id=id, **fields)
-    response = await api.call("Registry/Deregister", request, pb.DeregisterResponse)
-    assert isinstance(response, pb.DeregisterResponse)
-    return response
-
-
-async def set_state(
-    api: Api, state: Any, note: str = "", id: str = "p-1", **fields: Any
-) -> pb.SetStateResponse:
-    request = pb.SetStateRequest(service="pay", id=id, state=state, note=note, **fields)
-    response = await api.call("Registry/SetState", request, pb.SetStateResponse)
-    assert isinstance(response, pb.SetStateResponse)
-    return response
 
 
 async def stored(api: Api, name: str) -> Any:

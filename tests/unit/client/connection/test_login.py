@@ -15,20 +15,8 @@ from coordinator_client._transport.credentials import StoredTokens, find_credent
 from coordinator_client.errors import InvalidArgument, SessionLost
 from tests.support.ports import NOWHERE
 from tests.unit.client.children import in_child
+from tests.unit.client.connection.accounts import WAIT_S, prepare
 from tests.unit.client.stage import TTL_S, Stage, StageThread, wait_renewed
-
-WAIT_S = 10
-
-
-async def prepare(root: aio.Client) -> None:
-    """Adds root and ann, who may use /a/, and turns authentication on."""
-    await root.add_user("root", "top")
-    await root.grant_role("root", "root")
-    await root.add_user("ann", "secret")
-    await root.add_role("shop")
-    await root.grant_permission("shop", "read-write", "/a/", prefix=True)
-    await root.grant_role("ann", "shop")
-    await root.enable_auth()
 
 
 @pytest.fixture(autouse=True)

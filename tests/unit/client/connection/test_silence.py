@@ -17,7 +17,7 @@ from coordinator_client.pb import pipeline_pb2 as pb
 from tests.support.clocks import now
 from tests.support.waiting import idle
 from tests.unit.client.scripted import Context, scripted
-from tests.unit.client.transport.test_pipeline_async import serve
+from tests.unit.client.transport.servers import serve
 
 WAIT_S = 10
 

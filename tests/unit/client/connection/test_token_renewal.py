@@ -12,7 +12,7 @@ from coordinator_client._transport.credentials import StoredTokens
 from coordinator_client._transport.failures import CallFailed
 from coordinator_client.pb.channel_pb2 import SubscribeRequest
 from tests.support.waiting import idle
-from tests.unit.client.connection.test_login import WAIT_S, prepare
+from tests.unit.client.connection.accounts import WAIT_S, prepare
 from tests.unit.client.stage import Stage
 
 pytestmark = [pytest.mark.ci, pytest.mark.real_clock]

@@ -5,7 +5,7 @@ import pytest
 from coordinator_client import InvalidArgument, PermissionDenied, Unavailable, aio
 from coordinator_client._model import calls
 from tests.support.ports import NOWHERE
-from tests.unit.client.connection.test_login import prepare
+from tests.unit.client.connection.accounts import prepare
 from tests.unit.client.stage import Stage
 
 

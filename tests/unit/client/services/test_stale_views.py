@@ -10,8 +10,8 @@ from coordinator_client import Unavailable, aio
 from coordinator_client._async import watch
 from coordinator_client._services.stored_views import StoredView, load, save
 from tests.support.waiting import until
-from tests.unit.client.connection.test_login import prepare
-from tests.unit.client.services.test_view_saver import ids
+from tests.unit.client.connection.accounts import prepare
+from tests.unit.client.services.views import ids
 from tests.unit.client.stage import Stage
 
 

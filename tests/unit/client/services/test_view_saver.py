@@ -16,13 +16,10 @@ from coordinator_client._services import stored_views
 from coordinator_client._services.stored_views import StoredView, load
 from tests.support.ports import NOWHERE
 from tests.support.waiting import idle, until
+from tests.unit.client.services.views import ids
 from tests.unit.client.stage import Stage, StageThread
 
 WAIT_S = 10
-
-
-def ids(view: aio.ServiceView | coordinator_client.ServiceView) -> list[str]:
-    return [instance.id for instance in view.instances()]
 
 
 @pytest.mark.ci

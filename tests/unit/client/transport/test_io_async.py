@@ -10,10 +10,11 @@ from coordinator_client._model import calls
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client._transport.link import STREAM_OUTGOING_MAX
-from coordinator_client.pb import common_pb2, watch_pb2
+from coordinator_client.pb import watch_pb2
 from tests.support.clocks import now
 from tests.support.waiting import forever, idle
 from tests.unit.client.scripted import Context, scripted
+from tests.unit.client.transport.servers import Flood, create
 
 
 async def test_a_flag_can_be_waited_for() -> None:
@@ -79,13 +80,6 @@ async def echo(context: Context) -> None:
         await context.write(watch_pb2.WatchResponse(created=created))
 
 
-def create(revision: int) -> watch_pb2.WatchRequest:
-    selector = common_pb2.Selector(key=b"/a")
-    return watch_pb2.WatchRequest(
-        create=watch_pb2.WatchCreate(selector=selector, start_revision=revision)
-    )
-
-
 async def test_a_stream_works_in_both_directions_and_ends() -> None:
     async with scripted() as server:
         server.on_stream(calls.WATCH, echo)
@@ -147,30 +141,6 @@ async def test_closing_a_channel_ends_its_streams() -> None:
         await link.close()
         with pytest.raises(CallFailed):
             await stream.next(5)
-
-
-class Flood:
-    """Sends large messages as fast as the reader allows."""
-
-    def __init__(self) -> None:
-        self.sent = 0
-
-    async def serve(self, context: Context) -> None:
-        while True:
-            created = watch_pb2.WatchCreated(start_revision=self.sent)
-            canceled = watch_pb2.WatchResponse(
-                canceled=watch_pb2.WatchCanceled(message="x" * 100_000)
-            )
-            await context.write(watch_pb2.WatchResponse(created=created, grouped=[canceled]))
-            self.sent += 1
-
-    async def wait_until_it_stands(self) -> None:
-        """Waits until the sender is blocked, which must happen after a few messages."""
-        before = -1
-        while before != self.sent:
-            before = self.sent
-            await idle(0.1)
-        assert before < 150
 
 
 @pytest.mark.ci

@@ -14,7 +14,7 @@ from coordinator_client.pb import watch_pb2
 from tests.support.waiting import wait_until
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import StageThread
-from tests.unit.client.transport.test_io_async import Flood, create
+from tests.unit.client.transport.servers import Flood, create
 
 
 def test_a_flag_can_be_waited_for() -> None:

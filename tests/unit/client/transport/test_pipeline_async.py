@@ -15,12 +15,9 @@ from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
 from tests.support.waiting import idle
-from tests.unit.client.scripted import Context, Scripted, scripted
+from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
-
-RUN: calls.Method[pb.PipelineRequest, pb.PipelineResponse] = calls.Method(
-    pipelining.PATH, pb.PipelineRequest, pb.PipelineResponse
-)
+from tests.unit.client.transport.servers import serve
 
 
 def put(key: str, value: bytes = b"v") -> kv_pb2.PutRequest:
@@ -29,11 +26,6 @@ def put(key: str, value: bytes = b"v") -> kv_pb2.PutRequest:
 
 async def answer_put(request: kv_pb2.PutRequest, _: Any) -> kv_pb2.PutResponse:
     return kv_pb2.PutResponse(key=request.key)
-
-
-def serve(server: Scripted, run: Any) -> None:
-    server.pipelines = False
-    server.on_stream(RUN, run)
 
 
 async def test_calls_of_one_turn_share_messages() -> None:

@@ -2,60 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
-from aiohttp import web
 
 from coordinator.catalog.refreshes import record_key
 from coordinator.features.configuration import refresh
 from coordinator.features.configuration.refresh_records import Record
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.settings.core import Settings
-from coordinator.state.commands import DeleteRange, Put, Selector, Write
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed
 from tests.support.ports import find_free_ports
-from tests.support.waiting import idle, soon, until
-
-WAIT_S = 10
-
-
-class Program:
-    """A stand-in for a Spring program on this machine."""
-
-    def __init__(self) -> None:
-        self.paths: asyncio.Queue[str] = asyncio.Queue()
-        self.status = 200
-        self.port = 0
-
-    async def _answer(self, request: web.Request) -> web.Response:
-        assert request.method == "POST" and await request.json() == {}
-        self.paths.put_nowait(request.path)
-        return web.json_response([], status=self.status)
-
-    @asynccontextmanager
-    async def running(self) -> AsyncIterator[Program]:
-        app = web.Application()
-        app.router.add_route("*", "/{path:.*}", self._answer)
-        runner = web.AppRunner(app)
-        await runner.setup()
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        self.port = site._server.sockets[0].getsockname()[1]  # type: ignore[union-attr]  # it listens
-        yield self
-        await runner.cleanup()
-
-    async def next(self) -> str:
-        return await asyncio.wait_for(self.paths.get(), WAIT_S)
-
-
-async def put(bus: Bus, key: str, value: str) -> None:
-    deadline = asyncio.get_running_loop().time() + WAIT_S
-    await bus.nodes[0].propose(Write(Put(key.encode(), value.encode())), deadline)
+from tests.support.waiting import idle, until
+from tests.unit.features.configuration.programs import Program, delete, put
 
 
 async def register(bus: Bus, service: str, port: int, **metadata: str) -> None:
@@ -104,10 +66,6 @@ async def test_programs_in_other_networks_get_no_requests() -> None:
         await put(bus, "/config/orders/default.yaml", "a: 1")
         await idle(0.3)
         assert orders.paths.empty()
-
-
-async def delete(bus: Bus, key: str) -> None:
-    await bus.nodes[0].propose(Write(DeleteRange(Selector(key.encode()))), soon())
 
 
 def record_of(bus: Bus) -> Record:

@@ -20,7 +20,7 @@ from coordinator.settings.core import Settings
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed
 from tests.support.waiting import until
-from tests.unit.features.configuration.test_refresh import Program, delete, put
+from tests.unit.features.configuration.programs import Program, delete, put
 
 DOCUMENT = "/config/orders/default.yaml"
 

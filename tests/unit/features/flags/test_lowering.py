@@ -10,7 +10,7 @@ from coordinator_common.flags.definitions import Rollout, Step
 from coordinator_common.flags.rollouts import overruled
 from tests.support.waiting import until
 from tests.unit.features.flags.conftest import open_stage
-from tests.unit.features.flags.test_rollouts import rollout
+from tests.unit.features.flags.rollouts import rollout
 
 pytestmark = pytest.mark.ci
 

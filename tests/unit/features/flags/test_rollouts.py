@@ -6,39 +6,21 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from structlog.testing import capture_logs
 
 from coordinator.features.flags import reader, rollouts
 from coordinator.settings.core import Limits
-from coordinator.state.model import SYSTEM
 from tests.support.waiting import idle
 from tests.unit.features.flags.conftest import Stage, open_stage
-
-SOON = 0.05
+from tests.unit.features.flags.rollouts import SOON, history, rollout
 
 
 @pytest.fixture
 async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
     async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:
         yield stage
-
-
-def rollout(percent: float, *steps: float, **fields: Any) -> dict[str, Any]:
-    later = [{"percent": step, "after_s": SOON} for step in steps]
-    return {"variant": "on", "percent": percent, "steps": later} | fields
-
-
-def history(stage: Stage, name: str) -> list[tuple[float, bool]]:
-    """Returns the shares that a flag had, and whether a node set them."""
-    found = []
-    for kv, _ in stage.bus.nodes[0].state.versions_of(f"/flags/{name}".encode()):
-        assert kv.stamp is not None
-        share = json.loads(kv.value)["rollout"].get("percent", 0)
-        found.append((share, kv.stamp.author == SYSTEM))
-    return found
 
 
 async def register(stage: Stage, id: str, state: str = "passing") -> None:

@@ -12,7 +12,7 @@ from coordinator.state.commands import UseVersion, encode_bundle
 from coordinator.state.model import SET_BACK_VERSION
 from tests.support.waiting import idle
 from tests.unit.features.flags.conftest import Stage, open_stage
-from tests.unit.features.flags.test_rollouts import history, rollout
+from tests.unit.features.flags.rollouts import history, rollout
 
 YEAR_S = 365 * 86_400
 

@@ -15,7 +15,7 @@ from coordinator.features.webhooks.sender import NotDelivered
 from coordinator.node.reads import watches
 from coordinator.state.commands import Put, Write
 from coordinator.state.machine import StateMachine
-from tests.unit.features.webhooks.test_sizes_and_ids import KEYS, limit, write
+from tests.unit.features.webhooks.changes import KEYS, limit, write
 from tests.unit.state.workload import bundle
 
 TIMEOUT_S = 10

@@ -20,8 +20,7 @@ from coordinator_common.webhook_keys import parse_url
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
 from tests.support.ports import NOWHERE
-from tests.unit.checks.test_dialer import repeat_addresses
-from tests.unit.checks.test_http_probe import Web
+from tests.unit.checks.probing import Web, repeat_addresses
 from tests.unit.features.webhooks.conftest import Target, open_target
 
 KEY = b"k" * 32

@@ -7,7 +7,7 @@ import pytest
 from coordinator.gateways.consul.services import coordinates
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
-from tests.unit.agent.test_host import machine_user
+from tests.unit.agent.stage import machine_user
 from tests.unit.gateways.consul.conftest import serving
 
 

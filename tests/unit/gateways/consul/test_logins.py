@@ -4,10 +4,8 @@ import asyncio
 import hmac
 import time
 
-import jwt
 import pytest
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+from cryptography.hazmat.primitives.asymmetric import ed25519
 from jwt.utils import base64url_encode
 
 from coordinator.audit.entries import LOGIN
@@ -20,14 +18,7 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
 from coordinator.work.workers import Workers
 from tests.unit.gateways.consul.conftest import serving
-
-KEY, OTHER = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-
-
-def pem_of(key):
-    form = serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
-    return key.public_key().public_bytes(*form).decode()
-
+from tests.unit.gateways.consul.signing import KEY, OTHER, pem_of, signed
 
 CONFIG = {
     "JWTValidationPubKeys": [pem_of(ed25519.Ed25519PrivateKey.generate()), pem_of(KEY)],
@@ -43,12 +34,6 @@ RULE = {
     "BindType": "service",
     "BindName": "${value.job}",
 }
-
-
-def signed(key=KEY, algorithm="ES256", **changes):
-    claims = {"iss": "ci", "aud": "consul", "sub": "build", "exp": time.time() + 3600}
-    claims |= {"job": {"name": "web"}, "groups": ["shop"]} | changes
-    return jwt.encode({k: v for k, v in claims.items() if v is not None}, key, algorithm)
 
 
 @pytest.fixture

@@ -19,37 +19,16 @@ from coordinator.gateways.consul.rules import Rule
 from coordinator.state.accounts import Need, Rights
 from coordinator.state.commands import DeleteRole, Put, Range, RevokePermission, Selector, Write
 from coordinator.state.model import Access
-from coordinator.work.workers import Workers
+from tests.unit.gateways.consul.policies import READS, WRITES, rule
+from tests.unit.gateways.consul.policies import admin as admin
 
 pytestmark = pytest.mark.ci
 
-READS = 'key_prefix "" { policy = "read" }\n'
-WRITES = 'key_prefix "app/" { policy = "write" }\n'
 SECRETS = 'key_prefix "app/secret/" { policy = "read" }\n'
-
-
-def rule(resource, name, policy):
-    return f'{resource} "{name}" {{ policy = "{policy}" }}\n'
 
 
 def checked(rules):
     return Rights(permissions_of(rules, "/consul/"))
-
-
-@pytest.fixture
-async def admin(consul, monkeypatch):
-    """Sends a request as root. Rules are read in this process, as a worker takes long to start."""
-
-    async def run(self, user, function, *arguments, limit_s):
-        return function(*arguments)
-
-    monkeypatch.setattr(Workers, "run", run)
-    root = await consul.user("root")
-
-    async def ask(method, path, **body):
-        return await consul.ask(method, f"acl/{path}", body or None, **root)
-
-    return ask
 
 
 async def access(consul, token, key="app/a"):

@@ -16,10 +16,9 @@ from coordinator.state.model import REPLACEMENTS_VERSION, SYSTEM, Access, ApiTok
 from coordinator.work.workers import Workers
 from tests.support.bus import Bus
 from tests.support.waiting import soon
-from tests.unit.gateways.consul import test_policies
-from tests.unit.gateways.consul.test_policies import READS, WRITES, rule
+from tests.unit.gateways.consul.policies import READS, WRITES, rule
+from tests.unit.gateways.consul.policies import admin as admin
 
-admin = test_policies.admin
 TOKEN = ApiToken("id", b"hash")
 
 

@@ -10,55 +10,12 @@ import dns.flags
 import dns.message
 import pytest
 
-from coordinator.gateways.dns.forwarding import Address, Forwarder, is_reply
+from coordinator.gateways.dns.forwarding import Forwarder, is_reply
 from coordinator.gateways.dns.queries import Query, read_query
+from tests.unit.gateways.dns.servers import Reply, Resolver, respond
 from tests.unit.gateways.dns.stage import query
 
-Reply = Callable[[bytes], list[bytes]]
 ASKED = query("example.com.", "A")
-
-
-def respond(packet: bytes) -> bytes:
-    return dns.message.make_response(dns.message.from_wire(packet)).to_wire()
-
-
-class Resolver(asyncio.DatagramProtocol):
-    """A resolver that gives configured answers, over UDP and TCP on one port."""
-
-    def __init__(self, reply: Reply) -> None:
-        self.reply = reply
-        self.asked: list[bytes] = []
-        self.address: Address = ("", 0)
-        self._transport: Any = None
-        self._server: Any = None
-
-    async def start(self) -> Resolver:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.address = self._server.sockets[0].getsockname()
-        loop = asyncio.get_running_loop()
-        self._transport, _ = await loop.create_datagram_endpoint(
-            lambda: self, local_addr=self.address
-        )
-        return self
-
-    def datagram_received(self, data: bytes, addr: Any) -> None:
-        self.asked.append(data)
-        for packet in self.reply(data):
-            self._transport.sendto(packet, addr)
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        packet = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
-        self.asked.append(packet)
-        replies = self.reply(packet)
-        for reply in replies:
-            writer.write(len(reply).to_bytes(2, "big") + reply)
-        if not replies:
-            await reader.read()  # sends nothing until the client closes the connection
-        writer.close()
-
-    def close(self) -> None:
-        self._transport.close()
-        self._server.close()
 
 
 Start = Callable[[Reply], Any]

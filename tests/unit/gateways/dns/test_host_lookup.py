@@ -13,8 +13,8 @@ from coordinator.gateways.dns.host_lookup import HostLookup
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.zone import Zone
 from coordinator.net.outbound.resolver import Address
+from tests.unit.gateways.dns.servers import serving, tcp, udp
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, texts
-from tests.unit.gateways.dns.test_listener import serving, tcp, udp
 
 DB = "db.service.coordinator."
 KNOWN = {

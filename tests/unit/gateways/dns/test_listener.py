@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import AsyncIterator
-from typing import Any
 
 import dns.asyncquery
 import dns.message
@@ -15,16 +14,14 @@ import pytest
 from coordinator.errors import ConfigError
 from coordinator.gateways.dns import listener as module
 from coordinator.gateways.dns.forwarding import Forwarder
-from coordinator.gateways.dns.gateway import register
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.settings.core import Settings
 from tests.support.bus import Bus
-from tests.support.hosting import Hosted, listed, trial
-from tests.support.ports import find_free_ports
+from tests.support.hosting import Hosted, listed
 from tests.support.waiting import until
+from tests.unit.gateways.dns.servers import Resolver, respond, serving, tcp, udp
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, query, texts
-from tests.unit.gateways.dns.test_forwarding import Resolver, respond
 
 PAY = "pay.service.coordinator."
 
@@ -34,16 +31,6 @@ def stocked(count: int) -> Stock:
     for n in range(count):
         stock.add("pay", str(n), f"10.1.{n >> 8}.{n & 255}")
     return stock
-
-
-@contextlib.asynccontextmanager
-async def serving(listener: Listener, connections_max: int = 10) -> AsyncIterator[int]:
-    """Serves DNS with a listener; yields the port."""
-    (port,) = find_free_ports(1)
-    settings = DnsSettings(dns_address=f"127.0.0.1:{port}", dns_tcp_connections_max=connections_max)
-    gateway = trial(lambda host: register(host, listener), DnsSettings)
-    async with Bus("a") as bus, Hosted(bus.nodes[0], gateway, config=Settings().having(settings)):
-        yield port
 
 
 @contextlib.asynccontextmanager
@@ -58,14 +45,6 @@ async def listening(
     listener = Listener(responder, forwarder, idle_s)
     async with serving(listener, connections_max) as port:
         yield listener, port
-
-
-async def udp(port: int, *asked: Any) -> dns.message.Message:
-    return await dns.asyncquery.udp(query(*asked), "127.0.0.1", 5, port)
-
-
-async def tcp(port: int, *asked: Any) -> dns.message.Message:
-    return await dns.asyncquery.tcp(query(*asked), "127.0.0.1", 5, port)
 
 
 def framed(packet: bytes) -> bytes:

@@ -13,7 +13,7 @@ import pytest
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.etcd.gateway import EtcdGateway
-from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
+from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, watch_pb2
 from coordinator.net.rpc import Service
 from coordinator.settings.core import Limits
 from tests.support.bus import Bus
@@ -133,3 +133,7 @@ async def serving(limits: Limits) -> AsyncIterator[Etcd]:
         yield etcd
         await etcd.channel.close()
         await etcd.server.stop(0)
+
+
+async def grant(etcd: Etcd, id: int) -> None:
+    await etcd.ask("etcdserverpb.Lease/LeaseGrant", lease_pb2.LeaseGrantRequest(TTL=60, ID=id))

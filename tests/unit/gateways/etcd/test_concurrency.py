@@ -16,8 +16,7 @@ from coordinator.gateways.etcd.concurrency import (
 from coordinator.gateways.etcd.pb import kv_pb2
 from coordinator.state.commands import Range, Selector
 from tests.support.waiting import idle, soon
-from tests.unit.gateways.etcd.conftest import Etcd
-from tests.unit.gateways.etcd.test_lock import grant
+from tests.unit.gateways.etcd.conftest import Etcd, grant
 
 
 async def test_each_caller_waits_only_for_the_one_before_it(etcd: Etcd) -> None:

@@ -8,8 +8,7 @@ from typing import Any
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
 from tests.support.waiting import idle
-from tests.unit.gateways.etcd.conftest import Etcd
-from tests.unit.gateways.etcd.test_lock import grant
+from tests.unit.gateways.etcd.conftest import Etcd, grant
 
 ELECTION = "v3electionpb.Election"
 

@@ -8,11 +8,7 @@ from typing import Any
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
 from tests.support.waiting import idle
-from tests.unit.gateways.etcd.conftest import Etcd
-
-
-async def grant(etcd: Etcd, id: int) -> None:
-    await etcd.ask("etcdserverpb.Lease/LeaseGrant", lease_pb2.LeaseGrantRequest(TTL=60, ID=id))
+from tests.unit.gateways.etcd.conftest import Etcd, grant
 
 
 def lock(etcd: Etcd, lease: int) -> asyncio.Task[Any]:

@@ -23,6 +23,7 @@ from tests.support.bus import Bus
 from tests.support.guarding import expire_under_guard
 from tests.support.hosting import Hosted, trial
 from tests.support.waiting import soon, until
+from tests.unit.gateways.etcd.registrations import KRATOS, MICRO
 
 ENTRY, KEY, ADDRESS = b"/system/registries/rpc", b"rpc/pay/1", "10.0.0.7:80"
 
@@ -220,12 +221,6 @@ async def test_the_author_needs_the_right_to_register_and_only_root_names_prefix
 def test_a_key_names_service_and_id(prefix, rest, names) -> None:
     found = registration_of("endpoints", prefix, rest, b'{"Addr": "h:1"}')
     assert (found.service, found.id) == names
-
-
-KRATOS = """{"id":"1","name":"pay","version":"v2","metadata":{"zone":"eu"},
-"endpoints":["grpc://h:1?isSecure=false","http://h:2?isSecure=true","http://other:3"]}"""
-MICRO = """{"name":"pay","version":"v2","metadata":null,"endpoints":[{"name":"Pay.Call"}],
-"nodes":[{"id":"pay-1","address":"h:1","metadata":{"zone":"eu"}}]}"""
 
 
 @pytest.mark.parametrize(

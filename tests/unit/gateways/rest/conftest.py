@@ -153,3 +153,8 @@ async def small(tmp_path: Path) -> AsyncIterator[Rest]:
     """A member with low limits."""
     async with serving(tmp_path, SMALL) as rest:
         yield rest
+
+
+async def define(rest: Rest, service: str, id: str, **more: object) -> None:
+    definition = {"address": "127.0.0.1", "port": 80, **more}
+    await rest.put(f"/keys/services/{service}/instances/{id}", definition)

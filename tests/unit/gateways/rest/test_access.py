@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -13,28 +12,13 @@ import pytest
 from coordinator.access import tokens
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
-    AddUser,
     ChangePassword,
     DeleteUser,
-    EnableAuth,
     GrantRole,
     RevokeRole,
 )
-from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.gateways.rest.conftest import Rest, change, serving
-
-
-async def with_users(rest: Rest) -> None:
-    """Adds root, ann (/a/ and the service web) and bob (/b/), all with the password `secret`."""
-    password = await rest.access.logins.hash("secret")
-    accounts = (
-        AddUser(one.name, password) if isinstance(one, AddUser) else one for one in ACCOUNTS
-    )
-    await change(rest, *accounts, EnableAuth(b"secret"))
-
-
-def basic(user: str, password: str) -> str:
-    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+from tests.unit.gateways.rest.users import basic, with_users
 
 
 async def test_log_in(rest: Rest) -> None:

@@ -9,14 +9,9 @@ import pytest
 
 from coordinator.catalog.reading import endpoints
 from coordinator.catalog.reading.endpoints import Wanted
-from tests.unit.gateways.rest.conftest import Events, Rest
+from tests.unit.gateways.rest.conftest import Events, Rest, define
 
 LOST = {"state": "critical", "guarded": True}
-
-
-async def define(rest: Rest, service: str, id: str, **more: object) -> None:
-    definition = {"address": "127.0.0.1", "port": 80, **more}
-    await rest.put(f"/keys/services/{service}/instances/{id}", definition)
 
 
 async def listed(events: Events) -> tuple[str, list[str]]:

@@ -11,7 +11,7 @@ from coordinator.state.commands import ChangePassword, GrantPermission
 from coordinator.state.model import Access, Permission
 from tests.support.waiting import until
 from tests.unit.gateways.rest.conftest import Events, Rest, change
-from tests.unit.gateways.rest.test_access import basic, with_users
+from tests.unit.gateways.rest.users import basic, with_users
 
 PATH = "/services/web/a"
 BODY = {"address": "10.0.0.1", "port": 80}

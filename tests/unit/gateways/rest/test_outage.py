@@ -10,7 +10,7 @@ import pytest
 
 from coordinator.settings.core import Limits, Timing
 from tests.unit.gateways.rest.conftest import Rest, serving
-from tests.unit.gateways.rest.test_access import with_users
+from tests.unit.gateways.rest.users import with_users
 
 STALE = {"X_Coordinator_Stale": "allow"}
 QUICK = Timing(heartbeat_ms=3, election_timeout_ms_min=10, election_timeout_ms_max=20)

@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 
 from coordinator.catalog.reading import last_lists
-from tests.unit.gateways.rest.conftest import Rest
-from tests.unit.gateways.rest.test_access import basic, with_users
-from tests.unit.gateways.rest.test_endpoint_lists import define
+from tests.unit.gateways.rest.conftest import Rest, define
+from tests.unit.gateways.rest.users import basic, with_users
 
 ASK = {"X_Coordinator_Stale": "cut-off"}
 

@@ -7,7 +7,7 @@ import pytest
 from coordctl.permissions import needed_for
 from coordinator.gateways.rest import user_changes
 from coordinator_common.purposes import PURPOSES
-from tests.unit.gateways.rest.test_users import Users, team
+from tests.unit.gateways.rest.users import Users, team
 
 __all__ = ["team"]
 

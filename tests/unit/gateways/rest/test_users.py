@@ -2,51 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from coordinator.access import tokens
 from coordinator.gateways.rest import users
-from coordinator.state.commands import EnableAuth, GrantPermission
-from coordinator.state.model import Access, Permission
-from tests.unit.access.conftest import ACCOUNTS
-from tests.unit.gateways.rest.conftest import Reply, Rest, change
+from coordinator.state.model import Access
+from tests.unit.gateways.rest.users import WEB, Users
+from tests.unit.gateways.rest.users import team as team
 
 pytestmark = pytest.mark.ci
-
-WEB = {"address": "10.0.0.1", "port": 80}
-
-
-class Users:
-    """Sends requests as root, ann (/a/; reads the service web), bob (/b/) or eve (nothing)."""
-
-    def __init__(self, rest: Rest) -> None:
-        self.rest = rest
-
-    async def ask(self, user: str, path: str, method: str = "GET", body: Any = None) -> Reply:
-        token = tokens.issue(self.rest.node.state.accounts, user, 60_000)
-        return await self.rest.ask(method, path, body, Authorization=f"Bearer {token}")
-
-    async def get(self, user: str, path: str) -> Any:
-        reply = await self.ask(user, path)
-        assert reply.status == 200, reply.json
-        return reply.json
-
-    async def session(self, user: str, *keys: str) -> str:
-        id = (await self.ask(user, "/sessions", "POST", {"ttl_s": 60})).json["session"]
-        for key in keys:
-            assert (await self.ask(user, f"/keys{key}?session={id}", "PUT", WEB)).status == 201
-        return str(id)
-
-    async def grant(self, role: str, key: bytes, end: bytes | None, access: Access) -> None:
-        await change(self.rest, GrantPermission(role, Permission(key, end, access)))
-
-
-@pytest.fixture
-async def team(rest: Rest) -> Users:
-    await change(rest, *ACCOUNTS, EnableAuth(b"secret"))
-    return Users(rest)
 
 
 async def test_nothing_without_a_log_in(team: Users) -> None:

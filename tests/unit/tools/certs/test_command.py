@@ -7,25 +7,13 @@ import stat
 import subprocess
 
 import pytest
-from click.testing import CliRunner
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from coordinator.cli import main
 from tests.support.certificates import needs_openssl
+from tests.unit.tools.certs.commands import certs, read
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-
-
-def certs(*arguments, exit_code=0):
-    """Runs the command, and returns its output."""
-    done = CliRunner().invoke(main, ["certs", *map(str, arguments)])
-    assert done.exit_code == exit_code, done.output
-    return done.output
-
-
-def read(file):
-    return x509.load_pem_x509_certificate(file.read_bytes())
 
 
 def extension(certificate, kind):

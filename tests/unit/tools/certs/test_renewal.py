@@ -8,7 +8,7 @@ import os
 import pytest
 
 from coordinator.tools.certs import authority
-from tests.unit.tools.certs.test_command import certs, read
+from tests.unit.tools.certs.commands import certs, read
 
 
 @pytest.fixture

@@ -18,8 +18,7 @@ from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.migration.transfer import Options, Transfer
 from tests.support.ports import NOWHERE
 from tests.support.waiting import until
-from tests.unit.gateways.etcd.conftest import Etcd
-from tests.unit.gateways.etcd.test_lock import grant
+from tests.unit.gateways.etcd.conftest import Etcd, grant
 from tests.unit.tools.migration.conftest import Lines
 
 

@@ -27,9 +27,8 @@ from coordinator.tools.recovery.new_cluster import restore
 from coordinator.tools.recovery.outline import Outline, version_of
 from coordinator.tools.recovery.salvage import salvage
 from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.folders import run, write_backup, write_folder
 from tests.unit.tools.recovery.stage import CONFIGURATION, TERM, entries, state_after
-from tests.unit.tools.recovery.test_nearby import run
-from tests.unit.tools.recovery.test_salvage import write_backup, write_folder
 
 COMMON = [*entries(2), bundle([UseVersion(VERSION)])]
 

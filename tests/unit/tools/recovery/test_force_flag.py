@@ -13,8 +13,8 @@ from coordinator.errors import ConfigError
 from coordinator.settings.core import Member, Settings
 from coordinator.tools.recovery.force_flag import force_once
 from coordinator.tools.recovery.new_cluster import restore
+from tests.unit.tools.recovery.folders import write_backup
 from tests.unit.tools.recovery.stage import PEERS, entries, write_member
-from tests.unit.tools.recovery.test_salvage import write_backup
 
 
 def converts(folder, **settings):

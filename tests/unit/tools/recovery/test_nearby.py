@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from coordinator import cli
@@ -11,12 +10,8 @@ from coordinator.state.commands import DeleteRange, LeaderElected, Put, Selector
 from coordinator.tools.recovery.force_flag import force_once
 from coordinator.tools.recovery.remains import Remains
 from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.folders import files, run, spoil, write_backup, write_folder
 from tests.unit.tools.recovery.stage import TERM, entries
-from tests.unit.tools.recovery.test_salvage import files, spoil, write_backup, write_folder
-
-
-def run(*words, **environment):
-    return CliRunner().invoke(cli.main, list(map(str, words)), env=environment)
 
 
 @pytest.mark.parametrize("at_start", [False, True])

@@ -19,9 +19,8 @@ from coordinator.tools.recovery.inspection import compare, inspect
 from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import salvage
 from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.folders import run, spoil, write_backup, write_folder
 from tests.unit.tools.recovery.stage import PEERS, TERM, entries
-from tests.unit.tools.recovery.test_nearby import run
-from tests.unit.tools.recovery.test_salvage import spoil, write_backup, write_folder
 
 
 def member(path, terms, *, committed=0, peers=PEERS):

@@ -1,0 +1,10 @@
+"""Reads views of services."""
+
+from __future__ import annotations
+
+import coordinator_client
+from coordinator_client import aio
+
+
+def ids(view: aio.ServiceView | coordinator_client.ServiceView) -> list[str]:
+    return [instance.id for instance in view.instances()]

@@ -1,0 +1,11 @@
+"""Loads a state from its snapshot."""
+
+from __future__ import annotations
+
+from coordinator.state.machine import StateMachine
+
+
+def load(slices: list[bytes]) -> StateMachine:
+    machine = StateMachine()
+    machine.restore(machine.prepare(slices))
+    return machine
