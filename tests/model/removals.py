@@ -21,6 +21,16 @@ class Removal(NamedTuple):
 
 
 REMOVALS = {
+    "one_vote": Removal("five voters", LEADER, "&& !voted[m]"),
+    "log_up_to_date": Removal(
+        "restarts", COMMITS, "INTACT -> UP_TO_DATE(disk_log[c], disk_log[m])", "INTACT -> true"
+    ),
+    "change_after_no_op": Removal(
+        "rival removals",
+        LEADER,
+        "l != m && NO_CHANGE_UNDER_WAY(l))",
+        "l != m && INCLUDES(COMMIT_OF(l), CHANGES_IN(LOG_OF(l))))",
+    ),
     "same_term": Removal("restarts", RENEWALS, "t == term[l]", "true"),
     "no_op_committed": Removal(
         "restarts", READS, "t == term[l] && NO_OP_COMMITTED(l)", "t == term[l]"

@@ -34,6 +34,8 @@ class Bounds(NamedTuple):
     """Whether a restart without a loss is a step of its own."""
     sole_voter: bool = False
     """Whether the voters may shrink to one."""
+    full_state: bool = False
+    """Whether to disable `forget_needless_state`, which can cause false counterexamples to changed rules."""
 
     def describe(self) -> str:
         """Returns the bounds that differ from the defaults, in the words of the design page."""
@@ -57,6 +59,9 @@ SEARCHES = {
     "three terms": Bounds(3, terms=3, writes=1),
     "learner": Bounds(3, terms=2, learners=1, changes=2, settled=True, changed=(2, 3)),
     "four voters": Bounds(4, terms=3, changes=1, settled=True, changed=(1,), candidates=(1, 2)),
+    "rival removals": Bounds(
+        4, terms=3, changes=2, settled=True, candidates=(0, 1), changed=(0, 1)
+    ),
     "loss": Bounds(3, terms=2, losses=1),
     "loss in three terms": Bounds(3, terms=3, writes=1, losses=1, settled=True, damaged=(1,)),
     "loss of a leader": Bounds(3, terms=2, writes=2, losses=1, settled=True, damaged=(0,)),
@@ -80,6 +85,13 @@ SEARCHES = {
         3, terms=2, changes=2, losses=1, settled=True, changed=(1, 2), damaged=(0,), sole_voter=True
     ),
     "five voters": Bounds(
-        5, terms=2, writes=1, losses=1, records=INEXACT, settled=True, damaged=(1,), candidates=(2,)
+        5,
+        terms=2,
+        writes=1,
+        losses=1,
+        records=INEXACT,
+        settled=True,
+        damaged=(1,),
+        candidates=(2, 3),
     ),
 }

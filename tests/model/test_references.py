@@ -7,19 +7,10 @@ import re
 
 from pysyncobj import SyncObj
 
+from tests.model.design_page import SERVER, design_table
 from tests.model.removals import REMOVALS
 from tests.model.searches import SEARCHES
-from tests.model.spin import FOLDER, PROPERTIES, SOURCE, rules_without
-
-SERVER = FOLDER.parents[1] / "coordinator"
-
-
-def design_table(heading: str) -> dict[str, list[str]]:
-    """Returns the rows of the table whose first column has this heading, by their first cell."""
-    page = (SERVER / "consensus/DESIGN.md").read_text().replace("`", "")
-    lines = page.split(f"\n| {heading} |")[1].split("\n\n")[0].splitlines()[2:]
-    rows = (line.strip("| ").split(" | ") for line in lines)
-    return {first: others for first, *others in rows}
+from tests.model.spin import PROPERTIES, SOURCE, rules_without
 
 
 def test_the_named_functions_exist() -> None:

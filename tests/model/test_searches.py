@@ -8,10 +8,10 @@ import shutil
 
 import pytest
 
-from tests.model.removals import REMOVALS
+from tests.model.design_page import design_table
+from tests.model.removals import LEADER, REMOVALS
 from tests.model.searches import SEARCHES, Bounds
 from tests.model.spin import SOURCE, IncompleteSearch, search
-from tests.model.test_references import design_table
 
 pytestmark = [
     pytest.mark.full,
@@ -42,10 +42,18 @@ def test_each_action_and_situation_is_reached(outcome_of) -> None:
 @pytest.mark.parametrize("condition", REMOVALS)
 def test_removing_a_condition_has_the_documented_effect(condition: str, tmp_path) -> None:
     removal = REMOVALS[condition]
-    outcome = search(tmp_path, SEARCHES[removal.search], condition, removal.violated)
+    bounds = SEARCHES[removal.search]._replace(full_state=bool(removal.violated))
+    outcome = search(tmp_path, bounds, condition, removal.violated)
     print(f"\n{outcome.counterexample}")
     assert outcome.violated == removal.violated
     assert bool(outcome.counterexample) == bool(removal.violated)
+
+
+@pytest.mark.parametrize(("full_state", "violated"), [(False, LEADER), (True, None)])
+def test_the_full_state_prevents_a_false_counterexample(full_state, violated, tmp_path) -> None:
+    # Voters that ignore the logs still vote only once in a term.
+    bounds = Bounds(3, terms=2, full_state=full_state)
+    assert search(tmp_path, bounds, "log_up_to_date", LEADER).violated == violated
 
 
 def test_a_counterexample_names_its_search_and_ends_with_the_failing_step(tmp_path) -> None:

@@ -25,7 +25,7 @@ NEWCOMER_SETS = 8
 LOWEST_SETS = 2
 """The part `lowest` runs the files that WITH_LOWEST names, and one of this many sets of the files in its folders."""
 SIMULATED_SEEDS = 40
-IN_BACKGROUND = ("check", "simulation")
+IN_BACKGROUND = ("check", "simulation", "model")
 """These parts don't depend on timing, so they use the CPU time that the parts before them leave."""
 BESIDE = {"upgrade": "forks", "wheel": "eureka", "newcomer": "lowest"}
 """These pairs of parts run at the same time. Alone, either part would leave a core idle for much of its time."""
@@ -70,6 +70,11 @@ IN_EVERY_RUN = {
 
 Random programs and faults are not listed, because the slice runs them with another seed.
 """
+SHORT_SEARCHES = (
+    "tests/model/test_searches.py::test_the_properties_hold_in_the_documented_number_of_states[restarts]",
+    "tests/model/test_searches.py::test_the_properties_hold_in_the_documented_number_of_states[loss]",
+    "tests/model/test_searches.py::test_removing_a_condition_has_the_documented_effect[change_after_no_op]",
+)
 SHORT_DAY = "tests/ordinary_day/test_ordinary_day.py::test_nobody_notices_a_safeguard[short]"
 """It runs after the parts in the background, because its bounds on time are tight only on an idle machine."""
 WITH_LOWEST = (
@@ -164,6 +169,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "check": [make("check")],
         "test": [make("test")],
         "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
+        "model": [pytest(*SHORT_SEARCHES)],
         "day": [pytest(SHORT_DAY)],
         "ci": [CI.command()],
         "newcomer": [

@@ -35,10 +35,11 @@ inline record_met(m, others) {
 }
 
 /* Truncated entries only matter to a member that may still have a loss. Any other intact member also needs no vote once
- * it has the no-op of its term, because its log alone keeps it from voting again. */
+ * it has the no-op of its term, because its log alone keeps it from voting again. A mistake in the rules can make
+ * that untrue, and the member then seems to vote twice. So FULL_STATE disables this shortcut. */
 inline forget_needless_state(m) {
     if
-    :: !MAY_LOSE(m) ->
+    :: !FULL_STATE && !MAY_LOSE(m) ->
         truncated[m] = NONE;
         voted[m] = voted[m] && !(INCLUDES(disk_log[m], NO_OP(term[m])) && loss[m] == INTACT)
     :: else
