@@ -133,8 +133,9 @@ def doctor() -> None:
     members, it checks reported faults, replication lag, versions, clocks, disk latency, disk space, certificates, CAs,
     resolvers and advertised addresses. It compares the settings that must be equal on all members.
 
-    The command also checks quotas, session expiry, data integrity and backups. Finally, it looks for problems with the
-    keys of etcd-based service registries, and with keys that other programs have written below /services/.
+    The command also checks quotas, fair shares, services, webhooks, session expiry, data integrity and backups.
+    Finally, it looks for problems with the keys of etcd-based service registries, and with keys that other programs
+    have written below /services/.
 
     Unlike other commands, `doctor` uses the exit codes of a Nagios plugin: 0 if all is well, 1 for warnings, 2 if a
     problem is critical or no node answers, and 3 if the checks can't run, for example because of a wrong password or

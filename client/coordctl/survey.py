@@ -256,6 +256,13 @@ def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examinati
         reports |= {
             e.id: e.vitals for e in examination.members if e.name == examination.node and e.vitals
         }
+        # The basis may come from an earlier release, which lacks these facts. A sick node's may be outdated.
+        if any(
+            e.name == examination.node and e.vitals and not e.vitals.trouble
+            for e in examination.members
+        ):
+            cluster.failed_services = cluster.failed_services or examination.failed_services
+            cluster.stuck_webhooks = cluster.stuck_webhooks or examination.stuck_webhooks
     for status in statuses:
         brief = Vitals(version=status.version, disk_free_bytes=status.disk_free_bytes)
         reports.setdefault(status.member_id, brief)

@@ -23,10 +23,11 @@ RESOURCES = ("keys", "size_bytes", "sessions")
 VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
 
-def without_details(vitals: VitalsT) -> VitalsT:
+def without_details(vitals: VitalsT, user: str) -> VitalsT:
     """Returns a member's health data with key names and the texts of backup and reload errors hidden.
 
-    The error texts are hidden because they may contain file names.
+    The error texts are hidden because they may contain file names. Of the tight limits, only those of `user` and of the
+    whole cluster remain.
     """
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
     skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
@@ -34,7 +35,12 @@ def without_details(vitals: VitalsT) -> VitalsT:
         replace(each, reload_error=each.reload_error and "its log says why")
         for each in vitals.certificates
     )
-    vitals = replace(vitals, certificates=files, large_ranges=hidden, skipped_keys=skipped)
+    own = tuple(
+        each for each in vitals.tight_limits if each.kind == "total" or (user and each.user == user)
+    )
+    vitals = replace(
+        vitals, certificates=files, large_ranges=hidden, skipped_keys=skipped, tight_limits=own
+    )
     if vitals.backups is None or not vitals.backups.error:
         return vitals
     return replace(vitals, backups=replace(vitals.backups, error="its log says why"))

@@ -24,7 +24,7 @@ from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.diagnosis.facts import ForeignKeys
+from coordinator_common.diagnosis.facts import FailedService, ForeignKeys
 from coordinator_common.services.service_rules import SERVICE_PATTERN
 
 
@@ -121,6 +121,9 @@ class UserCatalog:
 
     def gone(self) -> list[str]:
         return self.among(self._catalog.gone())
+
+    def failed(self) -> tuple[FailedService, ...]:
+        return self._catalog.describe_failed(self.dead(), self.down())
 
     async def foreign_keys(self) -> tuple[ForeignKeys, ...]:
         return await self._catalog.foreign_keys(self.shows, self._user.user)

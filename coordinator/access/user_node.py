@@ -766,7 +766,7 @@ class UserNode:
 
     def vitals(self) -> Vitals:
         vitals = self._node.vitals()
-        return vitals if self.rights.root else without_details(vitals)
+        return vitals if self.rights.root else without_details(vitals, self._user)
 
     async def examine(self, timeout_s: float) -> Examination:
         found = await self._node.examine(timeout_s)
@@ -774,7 +774,12 @@ class UserNode:
         if root or self._node.state.accounts.user(self._user) is not None:
             found.quotas = fullest(self.quotas.visible())
         for member in () if root else found.members:
-            member.vitals = member.vitals and without_details(member.vitals)
+            member.vitals = member.vitals and without_details(member.vitals, self._user)
+        found.stuck_webhooks = tuple(
+            each
+            for each in found.stuck_webhooks
+            if root or (each.owner and each.owner == self._user)
+        )
         return found
 
     def alarms(self) -> Sequence[Alarm]:

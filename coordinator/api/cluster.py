@@ -123,6 +123,7 @@ class ClusterService:
         left_s = deadline_of(call, self._node.timing) - asyncio.get_running_loop().time()
         found = await self._node.examine(min(EXAMINE_S, left_s / 2))
         found.foreign_keys = await self._catalog.foreign_keys()
+        found.failed_services = self._catalog.failed()
         header = render.header(self._node, local=True)
         return cluster_pb2.ExamineResponse(header=header, **msgspec.to_builtins(found))
 

@@ -13,12 +13,16 @@ callers use in place of its instances.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
+from heapq import nsmallest
+from itertools import islice
+from time import monotonic
 
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import NODES, ROOT, ROOT_END, Instance, portable_id
 from coordinator.catalog.ownership import counts_for
+from coordinator.catalog.reading.departures import Death
 from coordinator.catalog.reading.endpoints import EndpointFollower, EndpointFollowers, Wanted
 from coordinator.catalog.reading.index import Index
 from coordinator.catalog.reading.subscriptions import Subscription, Subscriptions, services_of
@@ -35,7 +39,7 @@ from coordinator.state.commands import Selector
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.diagnosis.facts import ForeignKeys
+from coordinator_common.diagnosis.facts import FailedService, ForeignKeys
 from coordinator_common.printing import spell_key
 
 RETRY_S = 0.1
@@ -44,6 +48,7 @@ RECALLED_REVISIONS = 64
 """How many revisions the catalog reads from history at a time after it has loaded a snapshot."""
 FOREIGN_SERVICES_MAX = 10
 """The largest number of services that `Catalog.foreign_keys` reports."""
+FAILED_SERVICES_MAX = 10
 
 
 class Catalog:
@@ -189,6 +194,24 @@ class Catalog:
     def down(self) -> list[str]:
         """Returns the services that have a critical instance and no healthy one, ascending."""
         return sorted(self._index.down)
+
+    def failed(self) -> tuple[FailedService, ...]:
+        """Returns the services that have died last, and those that have been down for longest."""
+        return self.describe_failed(self.dead().all(), self._index.down)
+
+    def describe_failed(
+        self, dead: Mapping[str, Death], down: Iterable[str]
+    ) -> tuple[FailedService, ...]:
+        """Like `failed`, but chooses among the given services, up to `FAILED_SERVICES_MAX` of each kind."""
+        since = self._index.down
+        longest = nsmallest(FAILED_SERVICES_MAX, down, since.__getitem__)
+        return (
+            *(
+                FailedService(name=name, cause=dead[name].cause)
+                for name in islice(dead, FAILED_SERVICES_MAX)
+            ),
+            *(FailedService(name=name, down_s=monotonic() - since[name]) for name in longest),
+        )
 
     def service(self, name: str) -> tuple[Instance, ...]:
         """Returns all instances of a service, healthy or not, in order of registration.

@@ -14,7 +14,7 @@ from coordinator.catalog.instances import Instance
 from coordinator.catalog.reading.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.reading.subscriptions import Subscription
 from coordinator.catalog.service_settings import ServiceSettings
-from coordinator_common.diagnosis.facts import ForeignKeys
+from coordinator_common.diagnosis.facts import FailedService, ForeignKeys
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
 """The response header that marks a list as incomplete, in the APIs of Consul and Eureka.
@@ -52,6 +52,8 @@ class Services(Protocol):
     def services(self) -> tuple[str, ...]: ...
 
     def gone(self) -> list[str]: ...
+
+    def failed(self) -> tuple[FailedService, ...]: ...
 
     async def foreign_keys(self) -> tuple[ForeignKeys, ...]: ...
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
-from coordinator_common.diagnosis.facts import Certificate
+from coordinator_common.diagnosis.facts import Certificate, StuckWebhook, TightLimit
 
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
 """Bucket bounds from an eighth of a millisecond to 8 seconds. They are etcd's bounds, plus three lower ones."""
@@ -152,7 +152,12 @@ class Measures:
         self.proposal = Histogram(SHORT_S)
         """The time from when this member proposes a write until it has applied the write."""
         self.proposals_failed = _counters(
-            "NO_LEADER", "OUTCOME_UNKNOWN", "SPACE_QUOTA", "TOO_MANY_PROPOSALS"
+            "NO_LEADER",
+            "OUTCOME_UNKNOWN",
+            "SPACE_QUOTA",
+            "TOO_MANY_PROPOSALS",
+            "QUOTA_EXCEEDED",
+            "SHARE_EXCEEDED",
         )
         """Proposals that were refused, lost or not answered in time, by the reason of the error."""
         self.entry_sizes = (0, 0, 0)
@@ -205,6 +210,10 @@ class Measures:
         """Returns the key ranges that etcd clients read or delete in one call and that are close to a size limit."""
         self.skipped_keys: Callable[[], Sequence[SkippedKey]] = tuple
         """Returns the first few service registration keys that the service catalog ignores."""
+        self.tight_limits: Callable[[], Iterable[TightLimit]] = tuple
+        """Returns the limits that are nearly used up, and those that have just refused requests."""
+        self.stuck_webhooks: Callable[[], Iterable[StuckWebhook]] = tuple
+        """Returns the webhooks of all users whose last request failed."""
         self.settings: dict[str, str] = {}
         """The values of the settings that must be the same on all members."""
         self.backups: BackupStatus | None = None

@@ -270,6 +270,18 @@ class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
     total: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
 
 
+class TightLimit(msgspec.Struct, frozen=True, kw_only=True):
+    """A limit that is nearly used up, or that has recently refused a request."""
+
+    kind: str = ""
+    user: str = ""
+    prefix: str = ""
+    resource: str = ""
+    used: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    refused_for_s: Seconds | None = None
+
+
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that a member reports about its own health.
 
@@ -300,6 +312,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     listens_elsewhere: str = ""
     lookup_fault: str = ""
     memory_limit_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    tight_limits: tuple[TightLimit, ...] = ()
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):

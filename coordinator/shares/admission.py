@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import partial
 
 from coordinator.errors import too_large
 from coordinator.settings.core import Limits
 from coordinator.shares import quotas
 from coordinator.shares.demand import changes_of
-from coordinator.shares.fairness import UNCONTESTED_SHARE, Shares
+from coordinator.shares.fairness import SESSIONS, SPACE, UNCONTESTED_SHARE, Shares
 from coordinator.shares.quota_table import LimitedPrefix
 from coordinator.state.description import Description
 from coordinator.state.keyspace import parent_of
@@ -26,8 +26,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Access
 from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
-
-SESSIONS = "sessions"
+from coordinator_common.diagnosis.facts import TightLimit
 
 Reservation = dict[Hashable, int]
 """The amounts that a command in progress may use up, keyed by user and resource, or by prefix and resource."""
@@ -133,14 +132,36 @@ class Admission:
             )
         if grows:
             held = state.space_of(author)
-            # History and archive shrink when keys need the space, so count only the part that they would keep.
-            total = state.size_bytes
-            for size in (state.history_size_bytes, state.archive_size_bytes):
-                total -= max(size - self._kept_bytes, 0)
             limit = self._limits.state_size_bytes_max
             self._shares.require(
-                "bytes of the state", limit, total, author, lambda: held, counted=False
+                SPACE, limit, self._needed_bytes(), author, lambda: held, counted=False
             )
+
+    def _needed_bytes(self) -> int:
+        """Returns the size of the state, without what history and archive give up when keys need the space."""
+        state = self._state
+        total = state.size_bytes
+        for size in (state.history_size_bytes, state.archive_size_bytes):
+            total -= max(size - self._kept_bytes, 0)
+        return total
+
+    def tight_limits(self) -> Iterator[TightLimit]:
+        """Yields the limits that are nearly used up, and those that have just refused requests on this member."""
+        state, limits, shares = self._state, self._limits, self._shares
+        writers, sessions = state.key_holdings.by_author, state.session_holdings
+        yield from shares.nearly_used(
+            SPACE, limits.state_size_bytes_max, self._needed_bytes(), writers, state.space_of
+        )
+        yield from shares.nearly_used(
+            SESSIONS,
+            limits.sessions_max,
+            state.session_count,
+            sessions.by_author,
+            lambda user: sessions.of(user).count,
+        )
+        for pool in shares.pools:
+            yield from pool.nearly_used()
+        yield from shares.recent_refusals
 
     def _check_prefixes(self, command: Description) -> Reservation:
         table = self._quotas

@@ -9,12 +9,16 @@ configured, and nothing is reserved for idle users. Network switches share their
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from heapq import nlargest
 
 from coordinator.errors import RequestError, Status
 from coordinator.shares.quota_table import QuotaTable
+from coordinator.shares.quotas import exceeded
+from coordinator.shares.recent_refusals import RecentRefusals
 from coordinator.state.accounts import Concerned
 from coordinator.state.machine import StateMachine
+from coordinator_common.diagnosis.facts import FULL_SHARE, TightLimit
 
 FACTOR = 4
 UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
@@ -27,6 +31,15 @@ WATCHES = "watches"
 SUBSCRIPTIONS = "subscriptions"
 CONNECTIONS = "connections"
 STREAMS = "streams"
+SESSIONS = "sessions"
+SPACE = "bytes of the state"
+RESOURCES = (
+    *(WATCHES, SUBSCRIPTIONS, CONNECTIONS, STREAMS, SESSIONS, SPACE, "sequence counters"),
+    *("feature flags", "webhooks", "xDS targets", "open writes", "bytes of open writes"),
+)
+"""All resources that have fair shares."""
+LARGEST_USERS_MAX = 10
+"""How many users are reported as being close to one limit."""
 
 
 def anonymous_max(limit: int) -> int:
@@ -43,6 +56,7 @@ class Shares:
         self.pools: list[Pool] = []
         self.refusals: Counter[str] = Counter()
         """The number of refusals for each resource."""
+        self.recent_refusals = RecentRefusals()
         self.writes: Counter[str] = Counter()
         """How many commands each existing user has proposed through this member. The key "" stands for no user."""
 
@@ -102,6 +116,7 @@ class Shares:
                     resource,
                     limit,
                     f"callers without a login hold their share of the {resource}: log in",
+                    user,
                     counted,
                 )
         elif total + more > UNCONTESTED_SHARE * limit and self.competes(user):
@@ -112,22 +127,51 @@ class Shares:
                     limit,
                     f"the user {user!r} holds its fair share of the {resource}, of which all users together may have "
                     f"{limit}: use less, or ask an operator to raise the limit",
+                    user,
                     counted,
                 )
 
-    def count_refusal(self, error: RequestError) -> None:
+    def count_refusal(self, error: RequestError, user: str) -> None:
         """Counts an error for the metrics, if it is about a share or a quota."""
         if error.reason == "SHARE_EXCEEDED":
+            kind = "share"
             self.refusals[error.details["resource"]] += 1
         elif error.reason == "QUOTA_EXCEEDED":
             kind = "user" if "user" in error.details else "prefix"
             self.quotas.refusals[kind, error.details["resource"]] += 1
+        else:
+            return
+        prefix, resource = error.details.get("prefix", ""), error.details["resource"]
+        self.recent_refusals.add(TightLimit(kind=kind, user=user, prefix=prefix, resource=resource))
 
-    def _refusal(self, resource: str, limit: int, message: str, counted: bool) -> RequestError:
-        if counted:
-            self.refusals[resource] += 1
+    def _refusal(
+        self, resource: str, limit: int, message: str, user: str, counted: bool
+    ) -> RequestError:
         details = {"resource": resource, "limit": str(limit), "applied": "no"}
-        return RequestError(Status.RESOURCE_EXHAUSTED, "SHARE_EXCEEDED", message, details)
+        error = RequestError(Status.RESOURCE_EXHAUSTED, "SHARE_EXCEEDED", message, details)
+        if counted:
+            self.count_refusal(error, user)
+        return error
+
+    def nearly_used(
+        self,
+        resource: str,
+        limit: int,
+        total: int,
+        users: Iterable[str],
+        held: Callable[[str], int],
+    ) -> Iterator[TightLimit]:
+        """Yields the largest fair shares of a resource that are nearly used up, and its limit if that is."""
+        # The size of the state has a report of its own.
+        if total >= FULL_SHARE * limit > 0 and resource != SPACE:
+            yield TightLimit(kind="total", resource=resource, used=total, limit=limit)
+        if total < FULL_SHARE * int(UNCONTESTED_SHARE * limit):
+            return
+        for user in nlargest(LARGEST_USERS_MAX, users, held):
+            used = held(user)
+            share = max(int(UNCONTESTED_SHARE * (limit - total + used)), 1)
+            if self.competes(user) and not self.is_anonymous(user) and used >= FULL_SHARE * share:
+                yield TightLimit(kind="share", user=user, resource=resource, used=used, limit=share)
 
     def pool(self, resource: str, limit: int) -> Pool:
         """Creates and registers a `Pool`, which tracks how much of a limited resource each user holds."""
@@ -161,7 +205,9 @@ class Pool:
         shares, held = self._shares, self.held.get(user, 0)
         quota = shares.quotas.users.get(user) if self.resource == WATCHES else None
         if quota is not None and quota.watches is not None and held >= quota.watches:
-            raise shares.quotas.refusal("user", user, WATCHES, quota.watches)
+            error = exceeded("user", user, WATCHES, quota.watches)
+            shares.count_refusal(error, user)
+            raise error
         if not user or self.total >= self._uncontested:
             extra = int(SPARE_SHARE * self.limit) if spare and user else 0
             shares.require(
@@ -169,6 +215,21 @@ class Pool:
             )
         self.held[user] = held + 1
         self.total += 1
+
+    def nearly_used(self) -> Iterator[TightLimit]:
+        """Yields the limits on this resource that are nearly used up."""
+        shares, held = self._shares, self.held
+        yield from shares.nearly_used(self.resource, self.limit, self.total, held, held.__getitem__)
+        if self.resource == WATCHES:
+            near = {
+                user: quota.watches
+                for user, quota in shares.quotas.users.items()
+                if quota.watches and held.get(user, 0) >= FULL_SHARE * quota.watches
+            }
+            for user in nlargest(LARGEST_USERS_MAX, near, held.__getitem__):
+                yield TightLimit(
+                    kind="user", user=user, resource=WATCHES, used=held[user], limit=near[user]
+                )
 
     def give_back(self, user: str) -> None:
         """Undoes one `take`."""

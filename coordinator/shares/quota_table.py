@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 
 import structlog
 
-from coordinator.errors import RequestError
 from coordinator.shares import quotas
 from coordinator.state.commands import Range
 from coordinator.state.machine import StateMachine
@@ -68,11 +67,6 @@ class QuotaTable:
     def key_count(self, limited: LimitedPrefix) -> int:
         """Returns the number of keys below a prefix."""
         return self._read(Range(with_prefix(limited.prefix), count_only=True)).count
-
-    def refusal(self, kind: str, name: str, resource: str, limit: int) -> RequestError:
-        """Returns the error for an exceeded quota, and counts the refusal; see `quotas.exceeded`."""
-        self.refusals[kind, resource] += 1
-        return quotas.exceeded(kind, name, resource, limit)
 
     def applied(self, batches: Iterable[Batch]) -> None:
         """Updates the table with the changes of a log entry, which the state already contains."""

@@ -8,14 +8,38 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "the service {{ $labels.service }} has lost all its instances: `coordctl services` says how"
+          summary: >-
+            {{ if eq $labels.service "(hidden)" }}dead services: {{ $value }}; `coordctl doctor` names them
+            {{- else }}the service {{ $labels.service }} has lost all its instances: `coordctl services` says how{{ end }}
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorServiceDown
         expr: max by (job, service) (coordinator_service_down) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "the service {{ $labels.service }} has no healthy instance"
+          summary: >-
+            {{ if eq $labels.service "(hidden)" }}services that are down: {{ $value }}; `coordctl doctor` names them
+            {{- else }}the service {{ $labels.service }} has no healthy instance{{ end }}
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
+      - alert: CoordinatorDown
+        expr: max by (job) (up{job=~"coordinator.*"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "no node of {{ $labels.job }} answers"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
+
+      - alert: CoordinatorTargetsMissing
+        expr: >-
+          (max by (job) (max_over_time(up{job=~"coordinator.*"}[1h])) unless max by (job) (up))
+          or on () absent(up{job=~"coordinator.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus finds no node{{ with $labels.job }} of {{ . }}{{ end }} to scrape"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorMemberDown
         expr: up{job=~"coordinator.*"} == 0
@@ -23,6 +47,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorNoLeader
         expr: coordinator_has_leader == 0
@@ -30,6 +55,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows no leader: writes and linearizable reads fail there"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorMemberSick
         expr: coordinator_trouble == 1
@@ -37,6 +63,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the trouble {{ $labels.cause }}: `coordctl doctor` says what to do"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorAlarm
         expr: coordinator_alarms > 0
@@ -44,12 +71,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "alarm {{ $labels.kind }}: `coordctl status` says what to do"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
+      # Each member that has restarted explains one change.
       - alert: CoordinatorLeaderChanges
-        expr: increase(coordinator_leader_changes_total[15m]) > 4
+        expr: >-
+          increase(coordinator_leader_changes_total[15m]) > 4
+          unless round(increase(coordinator_leader_changes_total[15m]))
+          <= on (job) group_left () 4 + count by (job) (changes(process_start_time_seconds{job=~"coordinator.*"}[15m]) > 0)
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of leader in 15 minutes"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorMemberBehind
         expr: >-
@@ -59,6 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is more than a minute behind the others"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorMembersDisconnected
         expr: coordinator_peer_connected == 0
@@ -66,6 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no connection to {{ $labels.peer }}"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorSlowDisk
         expr: >-
@@ -74,6 +109,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for an fsync"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorSlowWrites
         expr: histogram_quantile(0.99, rate(coordinator_proposal_duration_seconds_bucket[5m])) > 0.5
@@ -81,13 +117,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "writes through {{ $labels.instance }} take {{ $value | humanizeDuration }}"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
+      # `for` outlasts the window, so one election does not fire this. `irate` serves rare scrapes.
       - alert: CoordinatorWritesFail
-        expr: rate(coordinator_proposals_failed_total{reason!="STOPPING"}[5m]) > 0.1
-        for: 5m
+        expr: >-
+          (rate(coordinator_proposals_failed_total{reason!="STOPPING"}[1m])
+          or irate(coordinator_proposals_failed_total{reason!="STOPPING"}[3m])) > 0.05
+        for: 90s
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} writes per second fail on {{ $labels.instance }}: {{ $labels.reason }}"
+          runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorBusy
         expr: histogram_quantile(0.99, rate(coordinator_event_loop_delay_seconds_bucket[5m])) > 0.1
@@ -95,6 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is overloaded: its work is delayed by {{ $value | humanizeDuration }}"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorStalls
         expr: increase(coordinator_event_loop_stalls_total[10m]) > 5
@@ -102,6 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the event loop of {{ $labels.instance }} stalls repeatedly; its log names the cause"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorStateNearlyFull
         expr: coordinator_state_size_bytes / coordinator_state_size_max_bytes > 0.9
@@ -109,6 +152,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the state takes {{ $value | humanizePercentage }} of its quota; at 100 % writes are refused"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorDiskNearlyFull
         expr: coordinator_disk_free_bytes < 1e9
@@ -116,6 +160,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize1024 }}B left on the disk of {{ $labels.instance }}"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorBackupOld
         expr: time() - coordinator_backup_timestamp_seconds > 2 * coordinator_backup_interval_seconds
@@ -123,6 +168,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no recent backup: `coordctl doctor` says why"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorBackupFails
         expr: coordinator_backup_failing == 1
@@ -130,6 +176,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} can't take backups: `coordctl doctor` says why"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorCertificateExpires
         expr: coordinator_certificate_expiry_timestamp_seconds - time() and coordinator_certificate_renewal_due == 1
@@ -137,6 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}: renew it"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorCertificateExpiresToday
         expr: >-
@@ -145,6 +193,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} has less than a day left: then new connections fail"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorCertificateReloadFails
         expr: coordinator_certificate_reload_failing == 1
@@ -152,6 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} can't use its changed certificate files: `coordctl doctor` says why"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorSessionsExpire
         expr: >-
@@ -160,6 +210,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} sessions expired in 5 minutes: clients crash or can't reach the cluster"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorSlowWatchers
         expr: rate(coordinator_watches_overflowed_total[5m]) > 0
@@ -167,6 +218,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "clients of {{ $labels.instance }} read their watches too slowly"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorClockDiffers
         expr: abs(coordinator_clock_offset_seconds) > 2
@@ -174,6 +226,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from those of the other members: run NTP"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorWriteTimeAhead
         expr: max by (job) (coordinator_write_time_ahead_seconds) > 0
@@ -181,6 +234,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "writes get a time in the future: `coordctl doctor` says what to do"
+          runbook: docs/operate/monitoring.md#alerts-on-machines
 
       - alert: CoordinatorSlowSubscribers
         expr: rate(coordinator_channel_subscribers_cut_off_total[5m]) > 0
@@ -188,6 +242,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "subscribers of channels on {{ $labels.instance }} read too slowly, and miss messages"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorConnectionsRefused
         expr: rate(coordinator_front_connections_total{fate="refused"}[5m]) > 0
@@ -195,13 +250,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has reached its limit of connections"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
+      - alert: CoordinatorShareNearlyUsed
+        expr: max by (job, kind, name, resource) (coordinator_share_used_ratio)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ if eq $labels.kind "total" }}the cluster uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}
+            {{- else }}{{ or $labels.name "a user, whom `coordctl doctor` names," }} uses {{ $value | humanizePercentage }}
+            of its fair share of the {{ $labels.resource }}{{ end }}
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
+      # Clients retry bursts of writes. CoordinatorWritesFail reports it if their refusal lasts.
       - alert: CoordinatorShareExceeded
-        expr: rate(coordinator_share_refusals_total[5m]) > 0
-        for: 5m
+        expr: rate(coordinator_share_refusals_total{resource!~".*open writes"}[5m]) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: "a caller holds its fair share of the {{ $labels.resource }}: `coordctl top` shows who"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorQuotaNearlyUsed
         expr: max by (job, kind, name, resource) (coordinator_quota_used / (coordinator_quota_limit > 0)) > 0.9
@@ -209,20 +278,43 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the {{ $labels.kind }} {{ $labels.name }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
+      - alert: CoordinatorQuotaExceeded
+        expr: >-
+          max by (job, kind, name, resource)
+          (max_over_time(coordinator_quota_refusing_seconds{resource!="writes_per_s"}[5m])
+          or coordinator_quota_refusing_seconds > 60)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the quota of the {{ $labels.kind }} {{ $labels.name }} for {{ $labels.resource }} refuses requests"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
+      # Nodes up to 0.6.0 only count their webhooks.
       - alert: CoordinatorWebhooksFail
-        expr: sum by (job) (coordinator_webhooks{state="failing"}) > 0
+        expr: >-
+          max by (job, webhook) (coordinator_webhook_stuck{state="failing"})
+          or on (job) sum by (job) (coordinator_webhooks{state="failing"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} webhooks can't be delivered: `coordctl webhook list` says why"
+          summary: >-
+            {{ with $labels.webhook }}the webhook {{ . }}{{ else }}{{ $value }} webhooks{{ end }}
+            can't be delivered: `coordctl webhook list` says why
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorWebhooksGone
-        expr: max by (job) (coordinator_webhooks_gone) > 0
+        expr: >-
+          max by (job, webhook) (coordinator_webhook_stuck{state="gone"})
+          or on (job) max by (job) (coordinator_webhooks_gone) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} webhooks are paused, as their targets answered 410: resume or remove them"
+          summary: >-
+            {{ with $labels.webhook }}the webhook {{ . }} is paused, as its target answered 410: resume or remove it
+            {{- else }}{{ $value }} webhooks are paused, as their targets answered 410: resume or remove them{{ end }}
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorOpenFiles
         expr: process_open_fds{job=~"coordinator.*"} / process_max_fds > 0.8
@@ -230,3 +322,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files"
+          runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients

@@ -14,7 +14,9 @@ tests:
         eval_time: 1m30s
         exp_alerts:
           - exp_labels: {severity: critical, job: coordinator, service: shop}
-            exp_annotations: {summary: "the service shop has lost all its instances: `coordctl services` says how"}
+            exp_annotations:
+              summary: "the service shop has lost all its instances: `coordctl services` says how"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
       - {alertname: CoordinatorServiceDead, eval_time: 3m}
 
   - name: CoordinatorServiceDown
@@ -28,7 +30,9 @@ tests:
         eval_time: 1m30s
         exp_alerts:
           - exp_labels: {severity: critical, job: coordinator, service: shop}
-            exp_annotations: {summary: "the service shop has no healthy instance"}
+            exp_annotations:
+              summary: "the service shop has no healthy instance"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
       - {alertname: CoordinatorServiceDown, eval_time: 3m}
 
   - name: CoordinatorMemberDown
@@ -43,7 +47,9 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a does not answer"}
+            exp_annotations:
+              summary: "a does not answer"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorNoLeader
     interval: 1m
@@ -56,7 +62,9 @@ tests:
         eval_time: 1m15s
         exp_alerts:
           - exp_labels: {severity: critical, job: coordinator, instance: a}
-            exp_annotations: {summary: "a knows no leader: writes and linearizable reads fail there"}
+            exp_annotations:
+              summary: "a knows no leader: writes and linearizable reads fail there"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorMemberSick
     interval: 15s
@@ -69,7 +77,9 @@ tests:
         eval_time: 30s
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, cause: disk-hangs}
-            exp_annotations: {summary: "a has the trouble disk-hangs: `coordctl doctor` says what to do"}
+            exp_annotations:
+              summary: "a has the trouble disk-hangs: `coordctl doctor` says what to do"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorClockDiffers
     interval: 1m
@@ -82,7 +92,9 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "the clock of a differs from those of the other members: run NTP"}
+            exp_annotations:
+              summary: "the clock of a differs from those of the other members: run NTP"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorWriteTimeAhead
     interval: 1m
@@ -94,7 +106,9 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator}
-            exp_annotations: {summary: "writes get a time in the future: `coordctl doctor` says what to do"}
+            exp_annotations:
+              summary: "writes get a time in the future: `coordctl doctor` says what to do"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorAlarm
     interval: 1m
@@ -107,20 +121,27 @@ tests:
         eval_time: 30s
         exp_alerts:
           - exp_labels: {severity: critical, job: coordinator, instance: a, kind: diverged}
-            exp_annotations: {summary: "alarm diverged: `coordctl status` says what to do"}
+            exp_annotations:
+              summary: "alarm diverged: `coordctl status` says what to do"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorLeaderChanges
     interval: 1m
     input_series:
       - {series: 'coordinator_leader_changes_total{job="coordinator", instance="a"}', values: 0x9 1 2 3 4 5x5}
       - {series: 'coordinator_leader_changes_total{job="coordinator", instance="b"}', values: 0x9 1x9}
+      # The other cluster has a rolling restart.
+      - {series: 'coordinator_leader_changes_total{job="coordinator2", instance="c"}', values: 0x9 1 2 3 4 5x5}
+      - {series: 'process_start_time_seconds{job="coordinator2", instance="d"}', values: 0x9 600x9}
     alert_rule_test:
       - {alertname: CoordinatorLeaderChanges, eval_time: 12m}
       - alertname: CoordinatorLeaderChanges
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a saw 5 changes of leader in 15 minutes"}
+            exp_annotations:
+              summary: "a saw 5 changes of leader in 15 minutes"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorMemberBehind
     interval: 1m
@@ -133,7 +154,9 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a is more than a minute behind the others"}
+            exp_annotations:
+              summary: "a is more than a minute behind the others"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorMembersDisconnected
     interval: 1m
@@ -146,7 +169,9 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, peer: n3}
-            exp_annotations: {summary: "a has no connection to n3"}
+            exp_annotations:
+              summary: "a has no connection to n3"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorSlowDisk
     interval: 1m
@@ -162,7 +187,9 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "the disk of a takes 254.7ms for an fsync"}
+            exp_annotations:
+              summary: "the disk of a takes 254.7ms for an fsync"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorSlowWrites
     interval: 1m
@@ -178,20 +205,25 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "writes through a take 1.019s"}
+            exp_annotations:
+              summary: "writes through a take 1.019s"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorWritesFail
     interval: 1m
     input_series:
       - {series: 'coordinator_proposals_failed_total{job="coordinator", instance="a", reason="NO_LEADER"}', values: 0+60x9}
       - {series: 'coordinator_proposals_failed_total{job="coordinator", instance="b", reason="STOPPING"}', values: 0+60x9}
+      - {series: 'coordinator_proposals_failed_total{job="coordinator", instance="b", reason="NO_LEADER"}', values: 0 500x8}
     alert_rule_test:
-      - {alertname: CoordinatorWritesFail, eval_time: 5m}
+      - {alertname: CoordinatorWritesFail, eval_time: 2m}
       - alertname: CoordinatorWritesFail
-        eval_time: 8m
+        eval_time: 2m30s
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, reason: NO_LEADER}
-            exp_annotations: {summary: "1 writes per second fail on a: NO_LEADER"}
+            exp_annotations:
+              summary: "1 writes per second fail on a: NO_LEADER"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorBusy
     interval: 1m
@@ -207,7 +239,9 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a is overloaded: its work is delayed by 254.7ms"}
+            exp_annotations:
+              summary: "a is overloaded: its work is delayed by 254.7ms"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorStalls
     interval: 1m
@@ -220,7 +254,9 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "the event loop of a stalls repeatedly; its log names the cause"}
+            exp_annotations:
+              summary: "the event loop of a stalls repeatedly; its log names the cause"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorStateNearlyFull
     interval: 1m
@@ -235,7 +271,9 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "the state takes 95% of its quota; at 100 % writes are refused"}
+            exp_annotations:
+              summary: "the state takes 95% of its quota; at 100 % writes are refused"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorDiskNearlyFull
     interval: 1m
@@ -248,7 +286,9 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "500MiB left on the disk of a"}
+            exp_annotations:
+              summary: "500MiB left on the disk of a"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorSessionsExpire
     interval: 1m
@@ -263,7 +303,9 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator}
-            exp_annotations: {summary: "40 sessions expired in 5 minutes: clients crash or can't reach the cluster"}
+            exp_annotations:
+              summary: "40 sessions expired in 5 minutes: clients crash or can't reach the cluster"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorSlowWatchers
     interval: 1m
@@ -276,7 +318,9 @@ tests:
         eval_time: 17m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "clients of a read their watches too slowly"}
+            exp_annotations:
+              summary: "clients of a read their watches too slowly"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorSlowSubscribers
     interval: 1m
@@ -289,7 +333,9 @@ tests:
         eval_time: 17m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "subscribers of channels on a read too slowly, and miss messages"}
+            exp_annotations:
+              summary: "subscribers of channels on a read too slowly, and miss messages"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorConnectionsRefused
     interval: 1m
@@ -302,20 +348,24 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, fate: refused}
-            exp_annotations: {summary: "a has reached its limit of connections"}
+            exp_annotations:
+              summary: "a has reached its limit of connections"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorShareExceeded
     interval: 1m
     input_series:
-      - {series: 'coordinator_share_refusals_total{job="coordinator", instance="a", resource="watches"}', values: 0+1x9}
+      - {series: 'coordinator_share_refusals_total{job="coordinator", instance="a", resource="watches"}', values: 0 1x8}
       - {series: 'coordinator_share_refusals_total{job="coordinator", instance="b", resource="watches"}', values: 3x9}
     alert_rule_test:
-      - {alertname: CoordinatorShareExceeded, eval_time: 5m}
+      - {alertname: CoordinatorShareExceeded, eval_time: 1m}
       - alertname: CoordinatorShareExceeded
-        eval_time: 7m
+        eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, resource: watches}
-            exp_annotations: {summary: "a caller holds its fair share of the watches: `coordctl top` shows who"}
+            exp_annotations:
+              summary: "a caller holds its fair share of the watches: `coordctl top` shows who"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorQuotaNearlyUsed
     interval: 1m
@@ -330,7 +380,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, kind: user, name: ann, resource: sessions}
-            exp_annotations: {summary: "the user ann uses 95% of its sessions"}
+            exp_annotations:
+              summary: "the user ann uses 95% of its sessions"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorWebhooksFail
     interval: 1m
@@ -344,7 +396,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator}
-            exp_annotations: {summary: "3 webhooks can't be delivered: `coordctl webhook list` says why"}
+            exp_annotations:
+              summary: "3 webhooks can't be delivered: `coordctl webhook list` says why"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorWebhooksGone
     interval: 1m
@@ -357,7 +411,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator}
-            exp_annotations: {summary: "2 webhooks are paused, as their targets answered 410: resume or remove them"}
+            exp_annotations:
+              summary: "2 webhooks are paused, as their targets answered 410: resume or remove them"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorOpenFiles
     interval: 1m
@@ -372,7 +428,9 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a uses 90% of its open files"}
+            exp_annotations:
+              summary: "a uses 90% of its open files"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorBackupOld
     interval: 1m
@@ -387,7 +445,9 @@ tests:
         eval_time: 27m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a has no recent backup: `coordctl doctor` says why"}
+            exp_annotations:
+              summary: "a has no recent backup: `coordctl doctor` says why"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorBackupFails
     interval: 1m
@@ -400,7 +460,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
-            exp_annotations: {summary: "a can't take backups: `coordctl doctor` says why"}
+            exp_annotations:
+              summary: "a can't take backups: `coordctl doctor` says why"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorCertificateReloadFails
     interval: 1m
@@ -414,7 +476,9 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, setting: tls_cert_file}
-            exp_annotations: {summary: "a can't use its changed certificate files: `coordctl doctor` says why"}
+            exp_annotations:
+              summary: "a can't use its changed certificate files: `coordctl doctor` says why"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorCertificateExpires
     interval: 1m
@@ -432,7 +496,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, setting: tls_cert_file}
-            exp_annotations: {summary: "tls_cert_file of a expires in 1d 0h 5m 0s: renew it"}
+            exp_annotations:
+              summary: "tls_cert_file of a expires in 1d 0h 5m 0s: renew it"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
 
   - name: CoordinatorCertificateExpiresToday
     interval: 1m
@@ -443,4 +509,93 @@ tests:
         eval_time: 21m
         exp_alerts:
           - exp_labels: {severity: critical, job: coordinator, instance: a, setting: tls_cert_file}
-            exp_annotations: {summary: "tls_cert_file of a has less than a day left: then new connections fail"}
+            exp_annotations:
+              summary: "tls_cert_file of a has less than a day left: then new connections fail"
+              runbook: docs/operate/monitoring.md#alerts-on-machines
+
+  - name: CoordinatorDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coordinator", instance="a"}', values: 0x5}
+      - {series: 'up{job="coordinator", instance="b"}', values: 1 1 0x3}
+    alert_rule_test:
+      - {alertname: CoordinatorDown, eval_time: 2m}
+      - alertname: CoordinatorDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator}
+            exp_annotations:
+              summary: "no node of coordinator answers"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
+
+  - name: CoordinatorTargetsMissing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coordinator", instance="a"}', values: 1 stale}
+      - {series: 'up{job="coordinator2", instance="b"}', values: 1x5}
+    alert_rule_test:
+      - {alertname: CoordinatorTargetsMissing, eval_time: 1m}
+      - alertname: CoordinatorTargetsMissing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator}
+            exp_annotations:
+              summary: "Prometheus finds no node of coordinator to scrape"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
+
+  - name: CoordinatorTargetsMissing from the start
+    interval: 1m
+    input_series:
+      - {series: 'up{job="web", instance="a"}', values: 1x5}
+    alert_rule_test:
+      - {alertname: CoordinatorTargetsMissing, eval_time: 30s}
+      - alertname: CoordinatorTargetsMissing
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "Prometheus finds no node to scrape"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
+
+  - name: CoordinatorServiceDead without names
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_service_dead{job="coordinator", instance="a", service="(hidden)"}', values: 2x3}
+    alert_rule_test:
+      - {alertname: CoordinatorServiceDead, eval_time: 15s}
+      - alertname: CoordinatorServiceDead
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator, service: (hidden)}
+            exp_annotations:
+              summary: "dead services: 2; `coordctl doctor` names them"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
+  - name: CoordinatorShareNearlyUsed
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_share_used_ratio{job="coordinator", instance="a", kind="share", resource="sessions"}', values: 0.95x3}
+    alert_rule_test:
+      - {alertname: CoordinatorShareNearlyUsed, eval_time: 30s}
+      - alertname: CoordinatorShareNearlyUsed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, kind: share, resource: sessions}
+            exp_annotations:
+              summary: "a user, whom `coordctl doctor` names, uses 95% of its fair share of the sessions"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
+
+  - name: CoordinatorQuotaExceeded
+    interval: 1m
+    input_series:
+      - {series: 'coordinator_quota_refusing_seconds{job="coordinator", instance="a", kind="user", name="ann", resource="sessions"}', values: 0 stale}
+      - {series: 'coordinator_quota_refusing_seconds{job="coordinator", instance="a", kind="user", name="ann", resource="writes_per_s"}', values: 5 5 5}
+    alert_rule_test:
+      - {alertname: CoordinatorQuotaExceeded, eval_time: 30s}
+      - alertname: CoordinatorQuotaExceeded
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, kind: user, name: ann, resource: sessions}
+            exp_annotations:
+              summary: "the quota of the user ann for sessions refuses requests"
+              runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients

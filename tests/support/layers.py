@@ -75,7 +75,8 @@ PACKAGES = {
     # An edit of the client library, or of any other module, must not change what members send to each other.
     "node.messages": allow("", "msgspec"),
     "shares": allow(
-        "errors settings.core state", "msgspec structlog coordinator_common.quota_keys"
+        "errors settings.core state",
+        "msgspec structlog coordinator_common.quota_keys coordinator_common.diagnosis.facts",
     ),
     "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
     "schemas": allow(
@@ -199,13 +200,13 @@ PACKAGES = {
         "structlog",
     ),
     "features.quotas": allow(
-        f"metrics.families shares.quotas {GATEWAY}",
+        f"metrics shares.fairness shares.quotas {GATEWAY}",
         "msgspec prometheus_client coordinator_common.quota_keys",
     ),
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl "
-        "coordinator_common.webhook_keys coordinator_common.diagnosis.clone coordinator_client.pb",
+        "coordinator_common.webhook_keys coordinator_common.diagnosis coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),

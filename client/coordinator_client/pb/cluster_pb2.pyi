@@ -129,7 +129,7 @@ class ExamineRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ExamineResponse(_message.Message):
-    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys", "clone")
+    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys", "clone", "failed_services", "stuck_webhooks")
     class Certificate(_message.Message):
         __slots__ = ("setting", "expires_s", "warn_s", "missing_host", "authorities", "id", "revoked", "issuer_ids", "expiring_authority", "parents", "intermediates", "fault", "reload_error")
         SETTING_FIELD_NUMBER: _ClassVar[int]
@@ -169,7 +169,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "stamps_ahead_s", "large_ranges", "skipped_keys")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "memory_limit_bytes", "lookup_fault", "stamps_ahead_s", "large_ranges", "skipped_keys", "tight_limits")
         class SettingsEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -201,6 +201,7 @@ class ExamineResponse(_message.Message):
         STAMPS_AHEAD_S_FIELD_NUMBER: _ClassVar[int]
         LARGE_RANGES_FIELD_NUMBER: _ClassVar[int]
         SKIPPED_KEYS_FIELD_NUMBER: _ClassVar[int]
+        TIGHT_LIMITS_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
         format_max: int
@@ -225,7 +226,45 @@ class ExamineResponse(_message.Message):
         stamps_ahead_s: float
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
         skipped_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.SkippedKey]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ...) -> None: ...
+        tight_limits: _containers.RepeatedCompositeFieldContainer[ExamineResponse.TightLimit]
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ...) -> None: ...
+    class TightLimit(_message.Message):
+        __slots__ = ("kind", "user", "prefix", "resource", "used", "limit", "refused_for_s")
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        USER_FIELD_NUMBER: _ClassVar[int]
+        PREFIX_FIELD_NUMBER: _ClassVar[int]
+        RESOURCE_FIELD_NUMBER: _ClassVar[int]
+        USED_FIELD_NUMBER: _ClassVar[int]
+        LIMIT_FIELD_NUMBER: _ClassVar[int]
+        REFUSED_FOR_S_FIELD_NUMBER: _ClassVar[int]
+        kind: str
+        user: str
+        prefix: str
+        resource: str
+        used: int
+        limit: int
+        refused_for_s: float
+        def __init__(self, kind: _Optional[str] = ..., user: _Optional[str] = ..., prefix: _Optional[str] = ..., resource: _Optional[str] = ..., used: _Optional[int] = ..., limit: _Optional[int] = ..., refused_for_s: _Optional[float] = ...) -> None: ...
+    class FailedService(_message.Message):
+        __slots__ = ("name", "cause", "down_s")
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        CAUSE_FIELD_NUMBER: _ClassVar[int]
+        DOWN_S_FIELD_NUMBER: _ClassVar[int]
+        name: str
+        cause: str
+        down_s: float
+        def __init__(self, name: _Optional[str] = ..., cause: _Optional[str] = ..., down_s: _Optional[float] = ...) -> None: ...
+    class StuckWebhook(_message.Message):
+        __slots__ = ("id", "owner", "failing_s", "gone")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        OWNER_FIELD_NUMBER: _ClassVar[int]
+        FAILING_S_FIELD_NUMBER: _ClassVar[int]
+        GONE_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        owner: str
+        failing_s: float
+        gone: bool
+        def __init__(self, id: _Optional[str] = ..., owner: _Optional[str] = ..., failing_s: _Optional[float] = ..., gone: bool = ...) -> None: ...
     class LargeRange(_message.Message):
         __slots__ = ("start", "deleted", "used", "limit", "assumed")
         START_FIELD_NUMBER: _ClassVar[int]
@@ -323,6 +362,8 @@ class ExamineResponse(_message.Message):
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     FOREIGN_KEYS_FIELD_NUMBER: _ClassVar[int]
     CLONE_FIELD_NUMBER: _ClassVar[int]
+    FAILED_SERVICES_FIELD_NUMBER: _ClassVar[int]
+    STUCK_WEBHOOKS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     node: str
     leader: str
@@ -333,7 +374,9 @@ class ExamineResponse(_message.Message):
     quotas: _containers.RepeatedCompositeFieldContainer[ExamineResponse.QuotaUse]
     foreign_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ForeignKeys]
     clone: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ..., clone: bool = ...) -> None: ...
+    failed_services: _containers.RepeatedCompositeFieldContainer[ExamineResponse.FailedService]
+    stuck_webhooks: _containers.RepeatedCompositeFieldContainer[ExamineResponse.StuckWebhook]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ..., clone: bool = ..., failed_services: _Optional[_Iterable[_Union[ExamineResponse.FailedService, _Mapping]]] = ..., stuck_webhooks: _Optional[_Iterable[_Union[ExamineResponse.StuckWebhook, _Mapping]]] = ...) -> None: ...
 
 class MemberListRequest(_message.Message):
     __slots__ = ("linearizable", "lag")

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+FULL_SHARE = 0.9
+"""The share of a quota that may be used before there is a warning."""
+
 
 class Certificate(Struct, frozen=True, kw_only=True):
     """A file of certificates that a member uses."""
@@ -65,6 +68,18 @@ class SkippedKey(Struct, frozen=True, kw_only=True):
     total: int = 0
 
 
+class TightLimit(Struct, frozen=True, kw_only=True):
+    """A limit that is nearly used up, or that has recently refused a request."""
+
+    kind: str = ""
+    user: str = ""
+    prefix: str = ""
+    resource: str = ""
+    used: int = 0
+    limit: int = 0
+    refused_for_s: float | None = None
+
+
 class Vitals(Struct, frozen=True, kw_only=True):
     """A member's report on its own state."""
 
@@ -92,6 +107,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     listens_elsewhere: str = ""
     lookup_fault: str = ""
     memory_limit_bytes: int = 0
+    tight_limits: tuple[TightLimit, ...] = ()
 
     @property
     def complete(self) -> bool:
@@ -140,6 +156,23 @@ class ForeignKeys(Struct, frozen=True, kw_only=True):
     example: str = ""
 
 
+class FailedService(Struct, frozen=True, kw_only=True):
+    """A service that is dead, or that has critical instances and no healthy one."""
+
+    name: str = ""
+    cause: str = ""
+    down_s: float = 0.0
+
+
+class StuckWebhook(Struct, frozen=True, kw_only=True):
+    """A webhook whose last request failed."""
+
+    id: str = ""
+    owner: str = ""
+    failing_s: float = 0.0
+    gone: bool = False
+
+
 class Examination(Struct, kw_only=True):
     """The state of the cluster, as collected by one member."""
 
@@ -152,3 +185,5 @@ class Examination(Struct, kw_only=True):
     quotas: tuple[QuotaUse, ...] = ()
     foreign_keys: tuple[ForeignKeys, ...] = ()
     clone: bool = False
+    failed_services: tuple[FailedService, ...] = ()
+    stuck_webhooks: tuple[StuckWebhook, ...] = ()

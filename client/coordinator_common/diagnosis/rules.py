@@ -14,7 +14,14 @@ from msgspec import Meta, Struct
 
 from coordinator_common.diagnosis import authorities, memory
 from coordinator_common.diagnosis.clone import HELD, RELEASE
-from coordinator_common.diagnosis.facts import Certificate, Examination, ExaminedMember, Vitals
+from coordinator_common.diagnosis.facts import (
+    FULL_SHARE,
+    Certificate,
+    Examination,
+    ExaminedMember,
+    TightLimit,
+    Vitals,
+)
 from coordinator_common.diagnosis.recovery import compare_copies
 from coordinator_common.diagnosis.troubles import SYNC_S_MAX, TROUBLES
 from coordinator_common.sizes import size_text
@@ -28,8 +35,10 @@ SET_BACK_FORMAT = 4
 The write clock gives each write its timestamp.
 """
 DISK_FREE_BYTES_MIN = 10**9
-FULL_SHARE = 0.9
-"""The share of a quota that may be used before there is a warning."""
+LASTING_S = 60.0
+"""Refusals, and a service without a healthy instance, are an `info` for this long: bursts and starts cause them too."""
+WEBHOOK_FAILING_S = 300.0
+"""A failing webhook is an `info` for this long, as its receiver may just be restarting."""
 BACKUP_INTERVALS_MAX = 2
 POSTPONED_S_MAX = 2.0
 CONNECTING_S = 10.0
@@ -418,6 +427,82 @@ def _quotas(case: _Case) -> _Found:
                 "",
                 f"{owner} uses {amount(each.used)} of its quota of {amount(each.limit)} for `{each.resource}`.",
                 "Free some, or raise the quota with `coordctl quota set`.",
+            )
+    yield from _tight_limits(case)
+
+
+def _tight_limits(case: _Case) -> _Found:
+    reported = (each for _, vitals in case.running for each in vitals.tight_limits)
+    # Several members may report the same limit. The worst report is kept.
+    worst = {
+        (each.kind, each.user, each.prefix, each.resource, each.refused_for_s is None): each
+        for each in sorted(reported, key=lambda each: each.refused_for_s or each.used)
+    }
+    for _, each in sorted(worst.items()):
+        brief = each.refused_for_s is not None and each.refused_for_s < LASTING_S
+        advice = (
+            "Use less, or raise the quota with `coordctl quota set`."
+            if each.kind in ("user", "prefix")
+            else "`coordctl top` shows who holds what. Free some, or raise the limit in the settings of all nodes."
+        )
+        yield "info" if brief else "warning", "", _tightness(each), advice
+
+
+def _tightness(tight: TightLimit) -> str:
+    who = f"The user {tight.user}" if tight.user else "A caller without a login"
+    limit = {
+        "user": f"its quota for `{tight.resource}`",
+        "prefix": f"the quota of the prefix {tight.prefix!r} for `{tight.resource}`",
+    }.get(tight.kind, f"its fair share of the {tight.resource}")
+    if tight.refused_for_s is not None:
+        when = (
+            "within the last minute"
+            if tight.refused_for_s < LASTING_S
+            else f"repeatedly for {_duration(tight.refused_for_s)}"
+        )
+        return f"{who} was refused {when}, because of {limit}."
+    if tight.kind == "total":
+        who, limit = "The cluster", f"its limit of {tight.resource}"
+    amount = size_text if "bytes" in tight.resource else "{:,}".format
+    verb = "has reached" if tight.used >= tight.limit else "is close to"
+    return f"{who} {verb} {limit}: it uses {amount(tight.used)} of {amount(tight.limit)}."
+
+
+def _services(case: _Case) -> _Found:
+    for each in case.cluster.failed_services:
+        if each.cause:
+            yield (
+                "warning",
+                "",
+                f"The service {each.name} has lost all its instances ({each.cause.replace('_', '-')}).",
+                f"Start its programs. If it is not meant to return, run `coordctl dismiss {each.name}`.",
+            )
+        else:
+            yield (
+                "info" if each.down_s < LASTING_S else "warning",
+                "",
+                f"The service {each.name} has had no healthy instance for {_duration(each.down_s)}.",
+                f"`coordctl services {each.name}` shows their states. Repair or restart their programs.",
+            )
+
+
+def _webhooks(case: _Case) -> _Found:
+    for each in () if case.cluster.clone else case.cluster.stuck_webhooks:
+        webhook = f"The webhook {each.id}" + f" of the user {each.owner}" * bool(each.owner)
+        if each.gone:
+            advice = f"Repair its target and run `coordctl webhook resume {each.id}`, or remove the webhook."
+            yield (
+                "warning",
+                "",
+                f"{webhook} is paused, because its target answered with status 410.",
+                advice,
+            )
+        else:
+            yield (
+                "info" if each.failing_s < WEBHOOK_FAILING_S else "warning",
+                "",
+                f"{webhook} has been failing for {_duration(each.failing_s)}.",
+                "`coordctl webhook list` says why. Repair its target, or pause the webhook.",
             )
 
 
@@ -877,6 +962,8 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "addresses": _addresses,
     "resolver": _resolver,
     "expiry": _expiry,
+    "services": _services,
+    "webhooks": _webhooks,
 }
 
 

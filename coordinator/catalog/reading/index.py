@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from operator import attrgetter
+from time import monotonic
 from typing import AnyStr
 
 from coordinator.catalog.health import CheckResult, parse_result, with_health
@@ -110,8 +111,8 @@ class Index:
         """
         self.defined_at = 0
         """The revision at which a definition or settings were last written or deleted."""
-        self.down: set[str] = set()
-        """Services with a critical instance and no healthy one."""
+        self.down: dict[str, float] = {}
+        """Services with a critical instance and no healthy one, each with the monotonic time at which that began."""
         self.foreign: dict[str, dict[bytes, None]] = {}
         """For each service, existing or not, the keys below its prefix that don't fit the catalog's layout."""
         # The lambda must not refer to `self`, because that would make a reference cycle.
@@ -333,9 +334,9 @@ class Index:
     def _update_names(self, name: str, service: _Service) -> None:
         """Updates the lists of service names after a service has changed. Forgets the service if it has no key left."""
         if service.critical and not service.healthy and name != NODES:
-            self.down.add(name)
+            self.down.setdefault(name, monotonic())
         else:
-            self.down.discard(name)
+            self.down.pop(name, None)
         if service.present != (name in self._names):
             self._names_listed = None
             if service.present:

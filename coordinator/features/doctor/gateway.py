@@ -24,6 +24,7 @@ def setup(host: Host) -> None:
         """
         cluster = await call.node.examine(EXAMINE_S)
         cluster.foreign_keys = await call.caller.catalog.foreign_keys()
+        cluster.failed_services = call.caller.catalog.failed()
         running = (each for each in cluster.members if each.vitals and each.client_address)
         failures = await probes.failures({each.name: each.client_address for each in running})
         return diagnose(

@@ -12,4 +12,4 @@ from coordinator.state.model import SYSTEM
 def setup(host: Host) -> None:
     """Registers the endpoints and the metrics."""
     host.shared(JsonApi).add(ENDPOINTS)
-    host.metrics(QuotaMetrics(host.acting_as(SYSTEM).node))
+    host.metrics(QuotaMetrics(host.acting_as(SYSTEM).node, host.measures))

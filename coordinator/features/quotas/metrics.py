@@ -9,9 +9,18 @@ from prometheus_client.registry import Collector
 
 from coordinator.access.user_node import UserNode
 from coordinator.metrics.families import counter
+from coordinator.metrics.measures import Measures
+from coordinator.shares.fairness import RESOURCES
 from coordinator.shares.quotas import text_of
+from coordinator_common.quota_keys import PrefixQuota, UserQuota
 
 _LABELS = ["kind", "name", "resource"]
+_NO_REFUSALS = {
+    (kind, resource): 0
+    for kind, quota in (("prefix", PrefixQuota), ("user", UserQuota))
+    for resource in quota.__struct_fields__
+}
+"""Prometheus misses a counter's first increase unless it has scraped the counter at 0 before."""
 
 
 class QuotaMetrics(Collector):
@@ -20,9 +29,10 @@ class QuotaMetrics(Collector):
     Anyone who reaches a node may read its metrics, so they reveal only the names of users who have a quota.
     """
 
-    def __init__(self, node: UserNode) -> None:
+    def __init__(self, node: UserNode, measures: Measures) -> None:
         """`node` must have the rights of the system user."""
         self._quotas = node.quotas
+        self._measures = measures
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
@@ -38,13 +48,15 @@ class QuotaMetrics(Collector):
             "series for the resource `writes_per_s`.",
             labels=_LABELS,
         )
-        for quota in self._quotas.visible():
+        quotas = self._quotas.visible()
+        for quota in quotas:
             owner = ["prefix", text_of(quota.prefix)] if quota.prefix else ["user", quota.user]
             for resource, limit in quota.limits.items():
                 limits.add_metric([*owner, resource], limit)
                 if resource in quota.used:
                     used.add_metric([*owner, resource], quota.used[resource])
         yield from (limits, used)
+        yield from self._tight_limits({quota.user for quota in quotas})
         by_quotas, by_shares = self._quotas.refusals()
         refusals = CounterMetricFamily(
             "coordinator_quota_refusals",
@@ -52,7 +64,7 @@ class QuotaMetrics(Collector):
             "`prefix` or a `user`, and `resource` names the limit.",
             labels=["kind", "resource"],
         )
-        for labels, count in sorted(by_quotas.items()):
+        for labels, count in sorted({**_NO_REFUSALS, **by_quotas}.items()):
             refusals.add_metric(labels, count)
         yield refusals
         yield counter(
@@ -60,5 +72,36 @@ class QuotaMetrics(Collector):
             "Requests that were refused because the caller was already using its fair share of a limited resource "
             "that all callers share. The label `resource` names that resource.",
             "resource",
-            by_shares,
+            {**dict.fromkeys(RESOURCES, 0), **by_shares},
         )
+
+    def _tight_limits(self, named: set[str]) -> Iterator[Metric]:
+        near = GaugeMetricFamily(
+            "coordinator_share_used_ratio",
+            "How much is used of a user's fair share of a `resource` (`kind` is `share`), or of the limit for all "
+            "users (`total`). A series exists from 0.9 on. `name` is the user if it has a quota, and otherwise empty.",
+            labels=_LABELS,
+        )
+        refusing = GaugeMetricFamily(
+            "coordinator_quota_refusing_seconds",
+            "For how long a quota has been refusing requests on this member, with the same labels as "
+            "`coordinator_quota_limit`. A series ends after a minute without a refusal.",
+            labels=_LABELS,
+        )
+        ratios: dict[tuple[str, str, str], float] = {}
+        durations: dict[tuple[str, str, str], float] = {}
+        for each in self._measures.tight_limits():
+            labels = (
+                each.kind,
+                each.prefix or (each.user if each.user in named else ""),
+                each.resource,
+            )
+            of_quota = each.kind in ("prefix", "user")
+            if of_quota and each.refused_for_s is not None:
+                durations[labels] = max(durations.get(labels, 0), each.refused_for_s)
+            elif not of_quota and each.limit:
+                ratios[labels] = max(ratios.get(labels, 0), each.used / each.limit)
+        for family, values in (near, ratios), (refusing, durations):
+            for labels, value in values.items():
+                family.add_metric(labels, value)
+            yield family

@@ -20,6 +20,7 @@ def setup(host: Host) -> None:
     resolver, metrics = Resolver(WebhookNetworks(networks), "webhooks"), WebhookMetrics()
     host.metrics(metrics)
     manager = WebhookManager(host, resolver)
+    host.measures.stuck_webhooks = manager.stuck
     host.shared(JsonApi).add(WebhookApi(manager).endpoints())
     host.grpc(
         lambda user: [WebhookService(host, manager, user.node).service()], lambda error, call: error

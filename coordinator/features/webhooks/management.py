@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -52,6 +52,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, RangeResult, TxnResult
 from coordinator_common.diagnosis.clone import HELD, RELEASE
+from coordinator_common.diagnosis.facts import StuckWebhook
 from coordinator_common.services.check_definitions import InvalidCheck
 from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
@@ -103,6 +104,19 @@ class WebhookManager:
         await _read(client)
         found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
         return [self._report(each) for each in found if _may_see(client.node, each)]
+
+    def stuck(self) -> Iterator[StuckWebhook]:
+        """Yields the webhooks of all users that fail, or that status 410 has paused."""
+        state, now_ms = self._node.state, self._node.clock.now_ms()
+        for each in read_webhooks(state, self._limits, self._settings.webhooks_max):
+            report = self._report(each)
+            if report.state == "failing" or each.definition.gone:
+                yield StuckWebhook(
+                    id=each.id,
+                    owner=each.owner if state.accounts.owns(each.owner, each.owned_at) else "",
+                    failing_s=max(now_ms - report.progress.failing_since_ms, 0) / 1000,
+                    gone=each.definition.gone,
+                )
 
     async def show(self, client: Client, id: str) -> Report:
         """Returns a webhook."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -9,6 +10,9 @@ from prometheus_client.registry import Collector
 
 from coordinator.metrics.families import histogram
 from coordinator.metrics.measures import SHORT_S, Histogram
+
+_RANDOM_ID = re.compile("[0-9a-f]{16}")
+"""Metrics need no login, so they show no id that somebody has chosen by writing a webhook's key."""
 
 
 class WebhookMetrics(Collector):
@@ -20,8 +24,8 @@ class WebhookMetrics(Collector):
         self.accepted = Histogram(SHORT_S)
         """The durations of the requests that targets accepted."""
         self.failed = 0
-        self.gone = 0
-        """The number of webhooks in the whole cluster that are paused because of status 410."""
+        self.gone: list[str] = []
+        """The ids of the webhooks in the whole cluster that are paused because of status 410."""
 
     def collect(self) -> Iterator[Metric]:
         """Yields all metrics."""
@@ -37,8 +41,17 @@ class WebhookMetrics(Collector):
         yield GaugeMetricFamily(
             "coordinator_webhooks_gone",
             "Webhooks in the whole cluster that are paused because their target answered with HTTP status 410 (Gone).",
-            value=self.gone,
+            value=len(self.gone),
         )
+        stuck = GaugeMetricFamily(
+            "coordinator_webhook_stuck",
+            "1 for each webhook whose `state` is `failing` or `gone`. The label `webhook` is its random id.",
+            labels=["webhook", "state"],
+        )
+        for state, ids in ("failing", filter(self.failing.get, self.failing)), ("gone", self.gone):
+            for id in filter(_RANDOM_ID.fullmatch, ids):
+                stuck.add_metric([id, state], 1)
+        yield stuck
         yield CounterMetricFamily(
             "coordinator_webhook_requests_failed",
             "Requests that the target of a webhook did not accept.",

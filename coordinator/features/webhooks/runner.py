@@ -96,7 +96,7 @@ class WebhookRunner:
                 found = list(
                     read_webhooks(self._node.state, self._node.limits, self._settings.webhooks_max)
                 )
-                self._metrics.gone = sum(webhook.definition.gone for webhook in found)
+                self._metrics.gone = [webhook.id for webhook in found if webhook.definition.gone]
                 self._webhooks = {
                     webhook.id: webhook for webhook in found if not webhook.definition.paused
                 }

@@ -75,7 +75,9 @@ class Service:
         self._reads = Reads(self.watches)
         self.reads = self._reads.handlers
         self.connections: dict[Connection, None] = {}
-        self.disconnects = Counter[str]()
+        self.disconnects = Counter(
+            silent=0, too_slow=0, invalid_frame=0, no_leader=0, session_ended=0
+        )
         """The number of connections that the node has closed, by reason."""
         file = settings.zookeeper_sasl_file
         self._passwords = jaas.read_passwords(file) if file else {}

@@ -16,6 +16,7 @@ from coordinator.node.messages import (
     LargeRange,
     Postponement,
     SkippedKey,
+    TightLimit,
     Vitals,
 )
 from coordinator.node.serving.clone import is_clone
@@ -60,6 +61,9 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         listens_elsewhere=measures.listens_elsewhere(),
         lookup_fault=measures.lookup_fault(),
         memory_limit_bytes=measures.memory_limit_bytes(),
+        tight_limits=msgspec.convert(
+            tuple(measures.tight_limits()), tuple[TightLimit, ...], from_attributes=True
+        ),
     )
 
 
@@ -114,4 +118,5 @@ async def examine(
         state_size_bytes=node.state.size_bytes,
         state_size_bytes_max=node.limits.state_size_bytes_max,
         clone=is_clone(node.state),
+        stuck_webhooks=tuple(measures.stuck_webhooks()),
     )

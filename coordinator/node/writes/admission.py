@@ -106,7 +106,7 @@ class WriteAdmission:
             try:
                 charges = self._decide(command, described)
             except RequestError as error:
-                self._shares.count_refusal(error)
+                self._shares.count_refusal(error, described.author or "")
                 raise
         outcome = proposals.offer(command, deadline, denied, self._beyond_share)
         if charges is not None:

@@ -126,13 +126,13 @@ async def test_410_pauses_a_webhook_and_loses_nothing(stage, target):
     await stage.put("/a/1", "1")
     shown = await stage.wait_state(id, "paused")
     assert (shown["gone"], shown["error"]) == (True, "status 410")
-    await until(lambda: stage.metrics[0].gone == 1 and not stage.metrics[0].failing)
+    await until(lambda: len(stage.metrics[0].gone) == 1 and not stage.metrics[0].failing)
     assert target.values() == ["1"]
     await stage.put("/a/2", "2")
     target.answer = target.accept
     assert "gone" not in await stage.ask("PATCH", f"/{id}", {"paused": False})
     await target.wait_values("1", "1", "2")
-    assert stage.metrics[0].gone == 0
+    assert len(stage.metrics[0].gone) == 0
 
 
 async def test_a_pause_does_not_turn_a_forged_owner_into_the_real_one(stage, target):
