@@ -16,7 +16,7 @@ import pytest
 
 from tests.cluster import callers
 from tests.cluster.registrants import SETTLE_S
-from tests.ordinary_day import batch_jobs, events, safeguards
+from tests.ordinary_day import batch_jobs, events, on_call, safeguards
 from tests.ordinary_day.bystanders import BYSTANDERS
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.judge import Judge
@@ -99,3 +99,9 @@ async def test_nobody_notices_a_network_fault(request, tmp_path, front_only, mon
         pytest.skip("can't create namespaces with several users")
     if not ran_in_namespace(request):
         await spend_day(tmp_path, monkeypatch, 0, fault)
+
+
+@pytest.mark.timeout(1200)
+async def test_nobody_is_woken(tmp_path, front_only, monkeypatch):
+    monkeypatch.setenv("COORDINATOR_METRICS_NAME_SERVICES", "true")
+    await spend_day(tmp_path, monkeypatch, 0, on_call.watch)

@@ -101,6 +101,7 @@ BY_FOLDER = (
     Part("faults", ("tests/faults",), slices=8, by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
     Part("day", ("tests/ordinary_day",), processes=1),
+    Part("monitoring", ("tests/monitoring",), processes=1),
     Part("etcd", ("tests/etcd",), slices=12),
     Part("zookeeper", ("tests/zookeeper",), slices=12),
     Part("consul", ("tests/consul",), slices=20),

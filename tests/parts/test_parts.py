@@ -55,6 +55,7 @@ def test_commits_choose_every_slice():
         "containers",
         "kubernetes",
         "day",
+        "monitoring",
         "model",
         "systemd",
     }

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import httpx
@@ -18,14 +16,11 @@ from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Settings
 from tests.clients import packages
+from tests.monitoring.rules import FOLDER, PANELS, RULES
 from tests.support.ports import find_free_ports
 
-ROOT = Path(__file__).resolve().parents[4]
-MONITORING = ROOT / "examples" / "monitoring"
 NAME = re.compile(r"\b(?:coordinator|etcd|grpc_server|process)_[a-z0-9_]+")
-CASES = MONITORING / "alerts_test.yml"
-GROUPS = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"]
-RULES = [rule for group in GROUPS for rule in group["rules"]]
+CASES = FOLDER / "alerts_test.yml"
 
 
 async def read_metrics(folder: Path) -> dict[str, str]:
@@ -59,19 +54,9 @@ def metrics(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return asyncio.run(read_metrics(tmp_path_factory.mktemp("metrics")))
 
 
-def expressions() -> Iterator[tuple[str, str]]:
-    """Yields the queries of the dashboard and of the alerts, with their names."""
-    dashboard = json.loads((MONITORING / "dashboard.json").read_text())
-    for panel in dashboard["panels"]:
-        for target in panel.get("targets", ()):
-            yield panel["title"], target["expr"]
-    for rule in RULES:
-        yield rule["alert"], rule["expr"]
-
-
 @pytest.mark.ci
 def test_every_query_uses_metrics_that_exist(metrics: dict[str, str]) -> None:
-    queries = list(expressions())
+    queries = [*PANELS, *((name, rule["expr"]) for name, rule in RULES.items())]
     assert len(queries) > 50
     for title, query in queries:
         used = NAME.findall(query)
@@ -90,13 +75,15 @@ def test_every_alert_has_a_case_with_real_metrics(metrics: dict[str, str]) -> No
             # A new node has no samples of many metrics, but their descriptions name the labels.
             for label in set(re.findall(r"(\w+)=", labels)) - {"job", "instance", "le"}:
                 assert f"`{label}`" in metrics[name] or "same labels" in metrics[name], each
-    assert fired == silent == {rule["alert"] for rule in RULES}, f"add a case to {CASES.name}"
+    assert fired == silent == {rule["alert"] for rule in RULES.values()}, (
+        f"add a case to {CASES.name}"
+    )
 
 
 @pytest.mark.ci
 @pytest.mark.timeout(900)
 def test_promtool_fires_the_alerts() -> None:
     promtool = packages.promtool()
-    for command in (("check", "rules", MONITORING / "alerts.yml"), ("test", "rules", CASES)):
+    for command in (("check", "rules", FOLDER / "alerts.yml"), ("test", "rules", CASES)):
         done = subprocess.run([promtool, *command], capture_output=True, text=True)
         assert done.returncode == 0, done.stdout + done.stderr
