@@ -14,6 +14,7 @@ BIN := $(VENV)/bin
 RUNNABLE := $(VENV)/runnable
 INSTALLED := $(VENV)/installed
 FUZZ_INSTALLED := $(VENV)/fuzz-installed
+COVERAGE_INSTALLED := $(VENV)/coverage-installed
 BENCH_ENV := build/bench-python
 BENCH_INSTALLED := $(BENCH_ENV)/installed
 DOCS_INSTALLED := $(VENV)/docs-installed
@@ -24,6 +25,8 @@ GEN_INSTALLED := $(GEN_VENV)/installed
 # Older versions of pip take the pins of build tools from the first variable, and newer ones from the second.
 PINNED := PIP_CONSTRAINT=$(PINS) PIP_BUILD_CONSTRAINT=$(PINS)
 INSTALL := scripts/pip-install
+# `make check` runs tests/test_tidy.py.
+QUICK_TESTS := -m 'not full and not ci' --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py
 # If this is set, Python compiles all modules at each start, and the tests start thousands of processes.
 export PYTHONDONTWRITEBYTECODE :=
 # The commands of this repository's virtual environment come first, for the targets and the programs that they start.
@@ -35,7 +38,7 @@ $(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd kubelet-tools memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test coverage test-all test-etcd test-zookeeper test-consul test-eureka test-systemd kubelet-tools memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -48,9 +51,13 @@ run: $(RUNNABLE) ## Start a cluster of three nodes in the foreground (ARGS: for 
 demo: $(RUNNABLE) ## Show how a client notices at once when an instance of a service starts or ends
 	@$(BIN)/python scripts/demo $(ARGS)
 
-# More processes than cores, because many tests wait for other processes. `make check` runs tests/test_tidy.py.
+# More processes than cores, because many tests wait for other processes.
 test: $(INSTALLED) ## Run all tests except the slow ones, in about three minutes on two cores (ARGS: for pytest)
-	@$(BIN)/python -m pytest -m 'not full and not ci' -n 4 --dist loadfile --no-loadscope-reorder --ignore tests/test_tidy.py $(ARGS)
+	@$(BIN)/python -m pytest $(QUICK_TESTS) -n 4 $(ARGS)
+
+# Measuring slows the tests down, so they get fewer processes and more time. A later option in ARGS overrides these.
+coverage: $(COVERAGE_INSTALLED) ## Run the tests of `make test`, and show untested branches in build/coverage/html (ARGS: for pytest)
+	@$(BIN)/python -m pytest $(QUICK_TESTS) -n 2 --timeout 300 --cov --cov-report term --cov-report html $(ARGS)
 
 test-all: $(INSTALLED) ## Run all tests, part by part (PARTS='consul faults': only these; ARGS: for pytest)
 	@$(MAKE) --no-print-directory programs || echo "The tests that need these programs are skipped."
@@ -172,6 +179,10 @@ $(FUZZ_INSTALLED): $(INSTALLED)
 
 $(BROWSER_INSTALLED): $(INSTALLED)
 	@$(PINNED) $(INSTALL) $(VENV) -e '.[browser]'
+	@touch $@
+
+$(COVERAGE_INSTALLED): $(INSTALLED)
+	@$(PINNED) $(INSTALL) $(VENV) -e '.[coverage]'
 	@touch $@
 
 $(DOCS_INSTALLED): $(INSTALLED)
