@@ -133,11 +133,11 @@ class ServiceSubscribers(Struct, kw_only=True):
     by the services that the subscribers provide.
     """
 
-    subscribers: list[Subscriber]
+    subscribers: Annotated[list[Subscriber], Meta(description="The first `limit` subscribers.")]
     total: Annotated[
         int, Meta(description="The total number of subscribers, including any beyond `limit`.")
     ]
-    coverage: Coverage
+    coverage: Annotated[Coverage, Meta(description="What the reply may lack.")]
 
 
 class Dependency(Struct, kw_only=True, gc=False):
@@ -164,7 +164,7 @@ class Dependency(Struct, kw_only=True, gc=False):
             "watch many or all services at once."
         ),
     ]
-    subscribers: int = 0
+    subscribers: Annotated[int, Meta(description="The number of clients in the group.")] = 0
     guessed: Annotated[
         bool,
         Meta(
@@ -180,8 +180,8 @@ class Dependencies(Struct, kw_only=True):
     dependencies: Annotated[
         list[Dependency], Meta(description="The first 10,000 edges of the graph.")
     ]
-    total: int
-    coverage: Coverage
+    total: Annotated[int, Meta(description="The number of edges, including those beyond `limit`.")]
+    coverage: Annotated[Coverage, Meta(description="What the reply may lack.")]
 
 
 class _Own(NamedTuple):

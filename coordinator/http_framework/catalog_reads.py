@@ -1,4 +1,4 @@
-"""Helpers for endpoints that read the service catalog."""
+"""Helpers and types of fields for the endpoints of the service catalog."""
 
 from __future__ import annotations
 
@@ -17,6 +17,18 @@ DisplayNames = Annotated[
         "was registered. A service is left out if both names are the same."
     ),
 ]
+ServiceName = Annotated[str, Meta(description="The name of the service.")]
+InstanceId = Annotated[str, Meta(description="The instance's id within its service.")]
+InstanceAddress = Annotated[str, Meta(description="The instance's IP address or host name.")]
+PortNumber = Annotated[int, Meta(description="The port number.")]
+PortProtocol = Annotated[str, Meta(description="The port's protocol, by default `tcp`.")]
+Zone = Annotated[str, Meta(description="The zone in which the instance runs.")]
+Weight = Annotated[int, Meta(description="The instance's relative share of the load.")]
+ProgramVersion = Annotated[str, Meta(description="The version of the instance's program.")]
+Tags = Annotated[list[str], Meta(description="Words by which callers select instances.")]
+Metadata = Annotated[dict[str, str], Meta(description="Free-form data for callers.")]
+StateCounts = Annotated[dict[str, int], Meta(description="The number of instances in each state.")]
+CheckState = Annotated[str, Meta(description="The check's result, such as `passing`.")]
 
 
 async def display_names(call: HttpCall, services: Iterable[str]) -> dict[str, str] | UnsetType:

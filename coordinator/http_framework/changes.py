@@ -8,6 +8,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.http_framework.values import (
     Base64Key,
+    ChangeRevision,
+    ChangeTime,
     Entry,
     TextKey,
     entry,
@@ -33,8 +35,8 @@ class Delete(Struct, kw_only=True, tag_field="type", tag="delete"):
 class RevisionChanges(Struct, kw_only=True):
     """The changes that one revision made to the keys of a watch or a webhook."""
 
-    revision: int
-    time: str | UnsetType = UNSET
+    revision: ChangeRevision
+    time: ChangeTime | UnsetType = UNSET
     author: Annotated[str, Meta(description="The user who made the changes.")] | UnsetType = UNSET
     partial: (
         Annotated[
@@ -42,7 +44,7 @@ class RevisionChanges(Struct, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
-    changes: list[Put | Delete]
+    changes: Annotated[list[Put | Delete], Meta(description="The writes and deletions.")]
 
 
 def change_of(event: Event, value_limit: int | None = None) -> Put | Delete:

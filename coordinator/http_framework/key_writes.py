@@ -13,7 +13,7 @@ from coordinator.http_framework.endpoints import Reply
 from coordinator.http_framework.failures import key_not_found, revision_mismatch
 from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed, unchanged_since
 from coordinator.http_framework.selection import one_key
-from coordinator.http_framework.values import Id, session_of
+from coordinator.http_framework.values import Id, WriteRevision, session_of
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
     Compare,
@@ -71,7 +71,7 @@ class Remove(Struct, kw_only=True):
 class Written(Struct, kw_only=True):
     """The result of a write."""
 
-    revision: int
+    revision: WriteRevision
     left_session: (
         Annotated[
             Id,

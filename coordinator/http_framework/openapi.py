@@ -63,6 +63,10 @@ def describe(endpoints: Sequence[Endpoint]) -> Document:
         kinds |= dict.fromkeys(filter(_is_struct, (endpoint.body, *endpoint.replies)))
     # If two types have the same name, msgspec puts the paths of their modules into the names of their schemas.
     found, schemas = msgspec.json.schema_components(tuple(kinds), ref_template=REFERENCE)
+    for schema in schemas.values():
+        # msgspec adds the tag of a union's member itself, so no annotation can describe it.
+        if len((tag := schema["properties"].get("type", {})).get("enum", ())) == 1:
+            tag["description"] = "Tells which kind of object this is."
     references = dict(zip(kinds, found, strict=True))
     paths: dict[str, Document] = {}
     names = set[str]()

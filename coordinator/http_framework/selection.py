@@ -72,7 +72,7 @@ class SelectedKeys(Struct, kw_only=True):
             description="Whether the field `key` is a single key, a prefix, or the first key of a range."
         ),
     ]
-    key: str
+    key: Annotated[str, Meta(description="The key, the prefix, or the start of the range.")]
     end: (
         Annotated[
             str,

@@ -36,6 +36,12 @@ TextValue = Annotated[str, Meta(description="The value, if it is UTF-8 text.")]
 Base64Value = Annotated[
     str, Meta(description="The value in base64, for a value that is not UTF-8 text.")
 ]
+ReadRevision = Annotated[int, Meta(description="The revision at which the data was read.")]
+WriteRevision = Annotated[int, Meta(description="The revision after the request.")]
+ChangeRevision = Annotated[int, Meta(description="The revision of the change.")]
+ChangeTime = Annotated[str, Meta(description="The time of the change, if it is known.")]
+UserName = Annotated[str, Meta(description="The name of the user.")]
+NodeName = Annotated[str, Meta(description="The name of the node.")]
 
 
 class Entry(Struct, kw_only=True):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
 
 from scripts.reference.markdown import inline, table
 
@@ -14,41 +14,70 @@ PAGE_TOKEN = "X-Coordinator-Page"
 """Every route that changes data takes this header, so the page's introduction describes it once."""
 INLINE_FIELDS_MAX = 2
 """An object with at most this many fields is described at its route, if nothing else uses it."""
+COMMON_USES_MIN = 4
+"""A parameter or a field that occurs this often with the same meaning is described once, in a section of its own."""
+COMMON_FIELD_WORDS_MIN = 10
+"""A shorter description of a field stays in place, because it is quicker to read than to look up."""
+BASE_FIELDS_MIN = 5
+"""An object that has all fields of another one refers to it, if they are at least this many."""
 
 Document = dict[str, Any]
+
+
+class Item(NamedTuple):
+    """A parameter or a field. Only a parameter has a `place`, such as the query."""
+
+    name: str
+    place: str
+    kind: str
+    meaning: str
+
+
+Items = dict[Item, list[str]]
+"""Maps the items of a route or an object to remarks that hold only there, such as "required" or a default."""
 
 
 def describe(description: str) -> Iterator[str]:
     """Yields the paragraphs; `description` is the reply to /api/v1/openapi.json."""
     document = json.loads(description)
     schemas = {_name(name): schema for name, schema in document["components"]["schemas"].items()}
+    routes = {
+        f"{method.upper()} {path}": operation
+        for path, methods in sorted(document["paths"].items())
+        for method, operation in methods.items()
+    }
+    bodies = {route: operation.get("requestBody") for route, operation in routes.items()}
+    in_requests = _reachable(bodies, schemas)
+    fields = {name: _fields(each, request=name in in_requests) for name, each in schemas.items()}
+    common_parameters = _common(map(_parameters, routes.values()), words_min=0)
+    common_fields = _common(fields.values(), words_min=COMMON_FIELD_WORDS_MIN)
+    objects = {
+        name: [inline(schema.get("description", "")), *_object(name, fields, common_fields)]
+        for name, schema in schemas.items()
+    }
     uses = Counter(_references(document))
-    in_requests: set[str] = set()
-    inlined: set[str] = set()
-    yield "## Routes"
-    for path, methods in sorted(document["paths"].items()):
-        for method, operation in methods.items():
-            yield f"### {method.upper()} {path}"
-            in_requests |= _reachable(operation.get("requestBody", {}), schemas)
-            small = {
-                name: schemas[name]
-                for name in _references(operation)
-                if uses[name] == 1
-                and 0 < len(schemas[name].get("properties", ())) <= INLINE_FIELDS_MAX
-            }
-            inlined.update(small)
-            yield from _operation(operation, small)
-    yield "## JSON objects"
+    small = {
+        name: objects.pop(name)
+        for name in _references(routes)
+        if uses[name] == 1 and 0 < len(fields[name]) <= INLINE_FIELDS_MAX
+    }
+    yield "## Common parameters"
+    yield "A route takes only those that it names."
+    yield _table("parameter", common_parameters)
+    yield "## Common fields"
     yield (
-        "In an object that is used in requests, fields are optional unless they are marked as required. In an "
-        "object that is used only in replies, fields are always present unless they are marked as optional."
+        "An object has only those that it names. In any object that is used in requests, fields are optional unless "
+        "they are marked as required. In other objects, fields are always present unless they are marked as optional."
     )
-    for name in sorted(schemas.keys() - inlined):
+    yield _table("field", common_fields)
+    yield "## Routes"
+    for route, operation in routes.items():
+        yield f"### {route}"
+        yield from _operation(operation, common_parameters, small)
+    yield "## JSON objects"
+    for name in sorted(objects):
         yield f"### {name}"
-        yield inline(schemas[name].get("description", ""))
-        yield table(
-            ("field", "type", "meaning"), _fields(schemas[name], request=name in in_requests)
-        )
+        yield from objects[name]
 
 
 def _references(part: Document) -> list[str]:
@@ -64,48 +93,96 @@ def _reachable(part: Document, schemas: Document) -> set[str]:
     return set(found)
 
 
-def _fields(schema: Document, *, request: bool) -> Iterator[tuple[str, str, str]]:
-    """Yields the name, the type and the meaning of each field of an object."""
-    for field, kind in schema.get("properties", {}).items():
-        required = field in schema.get("required", ())
-        meaning = _meaning(kind, required and request)
-        if not required and not request:
-            meaning = f"Optional. {meaning}".strip()
-        yield f"`{field}`", _type(kind), meaning
+def _fields(schema: Document, *, request: bool) -> Items:
+    found: Items = {}
+    for name, field in schema.get("properties", {}).items():
+        remarks = _remarks(field)
+        required = name in schema.get("required", ())
+        if required and request:
+            remarks.insert(0, "required")
+        elif not required and not request:
+            remarks.insert(0, "optional")
+        found[Item(f"`{name}`", "", _type(field), _meaning(field))] = remarks
+    return found
 
 
-def _operation(operation: Document, small: Document) -> Iterator[str]:
-    """Yields the paragraphs about a route. The schemas in `small` are described in place, instead of by a link."""
+def _parameters(operation: Document) -> Items:
+    found: Items = {}
+    for one in operation["parameters"]:
+        remarks = _remarks(one["schema"])
+        if one["in"] == "query" and one["required"]:
+            remarks.insert(0, "required")
+        if one["name"] != PAGE_TOKEN:
+            item = Item(f"`{one['name']}`", one["in"], _type(one["schema"]), _meaning(one))
+            found[item] = remarks
+    return found
+
+
+def _common(groups: Iterable[Items], words_min: int) -> Items:
+    """Returns the items to describe once. Readers look them up by name, so a name has only its most frequent use."""
+    by_name: dict[str, Item] = {}
+    for item, count in Counter(item for group in groups for item in group).most_common():
+        if count >= COMMON_USES_MIN and len(item.meaning.split()) >= words_min:
+            by_name.setdefault(item.name, item)
+    return {by_name[name]: [] for name in sorted(by_name, key=str.lower)}
+
+
+def _object(name: str, fields: Mapping[str, Items], common: Items) -> Iterator[str]:
+    """Yields the paragraphs about the fields of an object."""
+    own = fields[name]
+    for base in sorted(fields, key=lambda other: -len(fields[other])):
+        if len(fields[base]) >= BASE_FIELDS_MIN and fields[base].items() < own.items():
+            yield f"It has all fields of {_link(base)}, and these:"
+            own = {item: own[item] for item in own if item not in fields[base]}
+            break
+    yield from _items("field", own, common)
+
+
+def _items(noun: str, items: Items, common: Items) -> Iterator[str]:
+    """Yields a paragraph that describes the items that are not common, and one that names the others."""
+    own = {item: remarks for item, remarks in items.items() if item not in common}
+    if noun == "field" and len(own) <= INLINE_FIELDS_MAX:
+        yield "\n".join(f"- {item.name}: {item.kind}. {_text(item, own[item])}" for item in own)
+    else:
+        yield _table(noun, own)
+    names = [
+        f"{item.name} ({', '.join(remarks)})" if remarks else item.name
+        for item, remarks in items.items()
+        if item in common
+    ]
+    if names:
+        yield f"{_link(f'Common {noun}s')}: {', '.join(names)}."
+
+
+def _table(noun: str, items: Items) -> str:
+    rows = ((item.name, item.place, item.kind, _text(item, items[item])) for item in items)
+    return table((noun, "in", "type", "meaning"), rows)
+
+
+def _text(item: Item, remarks: list[str]) -> str:
+    return " ".join([item.meaning, *(f"{each[0].upper()}{each[1:]}." for each in remarks)])
+
+
+def _operation(operation: Document, common: Items, small: Mapping[str, list[str]]) -> Iterator[str]:
+    """Yields the paragraphs about a route. The objects in `small` are described in place, instead of by a link."""
     yield inline(f"{operation['summary']} {operation.get('description', '')}")
-    yield table(
-        ("parameter", "in", "type", "meaning"),
-        (
-            (
-                f"`{one['name']}`",
-                one["in"],
-                _type(one["schema"]),
-                _meaning(one["schema"] | one, one["in"] == "query" and one["required"]),
-            )
-            for one in operation["parameters"]
-            if one["name"] != PAGE_TOKEN and (one["in"] != "path" or "description" in one)
-        ),
-    )
+    yield from _items("parameter", _parameters(operation), common)
     if "requestBody" in operation:
-        yield from _message("Body", operation["requestBody"], small, request=True)
+        yield from _message("Body", operation["requestBody"], small)
     statuses = [status for status in operation["responses"] if status != "default"]
     reply = operation["responses"][statuses[0]]
-    yield from _message(f"Reply ({', '.join(statuses)})", reply, small, request=False)
+    yield from _message(f"Reply ({', '.join(statuses)})", reply, small)
 
 
-def _message(label: str, message: Document, small: Document, *, request: bool) -> Iterator[str]:
+def _message(label: str, message: Document, small: Mapping[str, list[str]]) -> Iterator[str]:
     """Yields the paragraphs about the body of a request or a reply."""
-    text, lines = f"{label}: {_content(message)}.", []
+    text, fields = f"{label}: {_content(message)}.", []
     for name in filter(small.__contains__, _references(message)):
-        text = f"{text.replace(_link(name), 'object')} {inline(small[name].get('description', ''))}"
-        for field, kind, meaning in _fields(small[name], request=request):
-            lines.append(f"- {field}: {kind}. {meaning}".strip())
+        summary, *paragraphs = small[name]
+        text = f"{text.replace(_link(name), 'object')} {summary}"
+        fields += paragraphs
     yield text.strip()
-    yield "\n".join(lines)
+    yield from fields
 
 
 def _content(message: Document) -> str:
@@ -137,12 +214,16 @@ def _type(schema: Document) -> str:
     return str(schema.get("type", "any"))
 
 
-def _meaning(schema: Document, required: bool) -> str:
-    # A field that may be null has its description in the alternative that is not null.
+def _meaning(schema: Document) -> str:
+    # A field that may be null can have its description in the alternative that is not null.
     described = [each for each in (schema, *schema.get("anyOf", ())) if "description" in each]
-    parts = ["Required." * required, inline(described[0]["description"]) if described else ""]
+    return inline(described[0]["description"]) if described else ""
+
+
+def _remarks(schema: Document) -> list[str]:
+    found = []
     if schema.get("default"):
-        parts.append(f"Default: `{json.dumps(schema['default'])}`.")
+        found.append(f"default: `{json.dumps(schema['default'])}`")
     if schema.get("maximum", 1 << 31) < (1 << 31) - 1:
-        parts.append(f"At most {schema['maximum']}.")
-    return " ".join(filter(None, parts))
+        found.append(f"at most {schema['maximum']}")
+    return found

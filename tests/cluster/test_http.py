@@ -79,6 +79,27 @@ def test_all_nodes_show_the_same_cluster(shared_cluster: Cluster) -> None:
     assert len(tokens) == 1
 
 
+def test_every_field_and_parameter_has_a_description(shared_cluster: Cluster) -> None:
+    document = httpx.get(f"{url(shared_cluster, 1)}{API}/openapi.json").json()
+    fields = {
+        f"{name}.{field}": each
+        for name, schema in document["components"]["schemas"].items()
+        for field, each in schema["properties"].items()
+    }
+    parameters = {
+        f"{method} {path}: {each['name']}": each
+        for path, methods in document["paths"].items()
+        for method, operation in methods.items()
+        for each in operation["parameters"]
+    }
+    missing = [
+        name
+        for name, each in (fields | parameters).items()
+        if not any(one.get("description") for one in (each, *each.get("anyOf", ())))
+    ]
+    assert fields and parameters and not missing, "annotate these with Meta(description=...)"
+
+
 def test_the_manual_names_only_routes_that_exist(shared_cluster: Cluster) -> None:
     description = httpx.get(f"{url(shared_cluster, 1)}{API}/openapi.json").json()
     for name in re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(description)):

@@ -54,15 +54,15 @@ SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
 class Finding(Struct, frozen=True, kw_only=True):
     """A problem that a diagnostic check has found in the cluster, with advice on how to solve it."""
 
-    check: str
-    severity: Severity
+    check: Annotated[str, Meta(description="The name of the diagnostic check.")]
+    severity: Annotated[Severity, Meta(description="How urgent the problem is.")]
     member: Annotated[
         str,
         Meta(
             description="The name of the affected member. It is empty if the problem affects the whole cluster."
         ),
     ]
-    problem: str
+    problem: Annotated[str, Meta(description="What is wrong.")]
     advice: Annotated[
         str,
         Meta(
@@ -93,7 +93,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
         list[str],
         Meta(description="The names of all diagnostic checks that were run on the cluster."),
     ]
-    findings: list[Finding]
+    findings: Annotated[list[Finding], Meta(description="The problems that were found.")]
 
 
 @dataclass(frozen=True)

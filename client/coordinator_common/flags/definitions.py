@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Mapping
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
+from msgspec import Meta
 
 from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.files.json_text import as_utf8
@@ -49,19 +50,27 @@ It is also the value of `Rollout.stopped` if switching the flag off has cancelle
 class Step(msgspec.Struct, frozen=True, kw_only=True):
     """A scheduled increase of a rollout's percentage."""
 
-    percent: float
-    after_s: float
-    """How many seconds after the last change of the flag the step begins."""
+    percent: Annotated[float, Meta(description="The percentage from this step on.")]
+    after_s: Annotated[
+        float, Meta(description="How many seconds after the flag's last change the step begins.")
+    ]
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A rollout's percentage and scheduled increases as first defined, before any increase was applied or removed."""
 
-    percent: float = 0
-    steps: tuple[Step, ...] = msgspec.field(name="then", default=())
-    """All steps of the schedule. In JSON they are named `then`, so that `steps` always means steps still to come."""
-    resumed: int = 0
-    """How often a person has resumed the schedule. A write that raises this number restarts a stopped schedule."""
+    percent: Annotated[float, Meta(description="The percentage at the start.")] = 0
+    steps: Annotated[
+        tuple[Step, ...],
+        Meta(description="All steps, whereas a rollout's `steps` are those still to come."),
+    ] = msgspec.field(name="then", default=())
+    resumed: Annotated[
+        int,
+        Meta(
+            description="How often the schedule was resumed. A write that raises this number restarts a stopped "
+            "schedule."
+        ),
+    ] = 0
 
     def ends_with(self, steps: tuple[Step, ...]) -> bool:
         """Returns whether `steps` are the last steps of this schedule, or empty."""
@@ -71,33 +80,51 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A limit on a service's health or on a metric. If the limit is violated, the flag's rollout is rolled back."""
 
-    service: str | None = None
-    healthy_min: int | None = None
-    """The minimum number of the service's instances that must be healthy."""
-    healthy_percent_min: float | None = None
-    """The minimum percentage of healthy instances among those that are healthy or have failed."""
-    metric: str | None = None
-    """The name of a metric whose values an external program posts to the HTTP API."""
-    min: float | None = None
-    max: float | None = None
+    service: Annotated[str | None, Meta(description="The service whose health is watched.")] = None
+    healthy_min: Annotated[
+        int | None, Meta(description="The minimum number of healthy instances.")
+    ] = None
+    healthy_percent_min: Annotated[
+        float | None,
+        Meta(
+            description="The minimum percentage of healthy instances among those that are healthy or have failed."
+        ),
+    ] = None
+    metric: Annotated[
+        str | None, Meta(description="The name of a metric that a program posts to the HTTP API.")
+    ] = None
+    min: Annotated[float | None, Meta(description="The metric's lowest allowed value.")] = None
+    max: Annotated[float | None, Meta(description="The metric's highest allowed value.")] = None
 
 
 class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Gives a variant to a percentage of the users to whom no targeting rule applies."""
 
-    variant: str
-    percent: float = 0
-    """The percentage of the users who get the variant. Raising it only adds users."""
-    steps: tuple[Step, ...] = ()
-    """The scheduled increases of the percentage that are still to come. A step is removed when it takes effect."""
-    gates: tuple[Gate, ...] = ()
-    stopped: str = ""
-    """Why scheduled steps were cancelled: a gate failed, the percentage was lowered, or the flag was switched off."""
-    schedule: Schedule | None = None
-    """The rollout's original percentage and steps. They are recorded when the rollout first advances or stops.
-
-    If `stopped` is set, writing the same schedule again does not restart it.
-    """
+    variant: Annotated[str, Meta(description="The variant that is rolled out.")]
+    percent: Annotated[
+        float,
+        Meta(
+            description="The percentage of the users who get the variant. Raising it only adds users."
+        ),
+    ] = 0
+    steps: Annotated[
+        tuple[Step, ...], Meta(description="The scheduled increases that are still to come.")
+    ] = ()
+    gates: Annotated[tuple[Gate, ...], Meta(description="The limits that stop the rollout.")] = ()
+    stopped: Annotated[
+        str,
+        Meta(
+            description="Why scheduled steps were cancelled: a gate failed, the percentage was lowered, or the flag "
+            "was switched off."
+        ),
+    ] = ""
+    schedule: Annotated[
+        Schedule | None,
+        Meta(
+            description="The original percentage and steps, recorded when the rollout first advances or stops. If "
+            "`stopped` is set, writing the same schedule again does not restart it."
+        ),
+    ] = None
 
     def as_written(self) -> Schedule:
         """Returns the rollout's whole schedule, including the steps that were already taken or cancelled."""
@@ -115,17 +142,32 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The definition of a feature flag."""
 
-    state: Literal["ENABLED", "DISABLED"] = "ENABLED"
-    """If the flag is disabled, each program uses the default in its own code."""
-    variants: dict[str, Any]
-    """Maps the name of each variant to its value. All values have the same type."""
-    default_variant: str | None = msgspec.field(name="defaultVariant", default=None)
-    """The variant for users to whom no rule or rollout applies. None means the default in the program's code."""
-    targeting: dict[str, Any] | None = None
-    """The targeting rule, if any (`targeting.py`). It evaluates to a variant's name, or to null for no match."""
-    rollout: Rollout | None = None
-    metadata: dict[str, bool | int | float | str] = {}
-    """Data that is passed on to programs together with the value."""
+    state: Annotated[
+        Literal["ENABLED", "DISABLED"],
+        Meta(description="If the flag is disabled, each program uses the default in its own code."),
+    ] = "ENABLED"
+    variants: Annotated[
+        dict[str, Any],
+        Meta(description="Each variant's value, by name. All values have the same type."),
+    ]
+    default_variant: Annotated[
+        str | None,
+        Meta(
+            description="The variant for users to whom no rule or rollout applies. Null means the default in the "
+            "program's code."
+        ),
+    ] = msgspec.field(name="defaultVariant", default=None)
+    targeting: Annotated[
+        dict[str, Any] | None,
+        Meta(
+            description="The targeting rule. It evaluates to a variant's name, or to null for no match."
+        ),
+    ] = None
+    rollout: Annotated[Rollout | None, Meta(description="The flag's gradual rollout.")] = None
+    metadata: Annotated[
+        dict[str, bool | int | float | str],
+        Meta(description="Data that programs get together with the value."),
+    ] = {}
 
 
 _decode = msgspec.json.Decoder(Definition).decode

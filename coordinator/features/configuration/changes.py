@@ -12,7 +12,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.writing.writes import as_found
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
+from coordinator.features.configuration.endpoints import (
+    ApplicationName,
+    ApplicationPath,
+    ProgramLabel,
+    ProgramName,
+    StoredKey,
+)
 from coordinator.features.configuration.jobs import check_document
 from coordinator.features.configuration.reading import check_size, run
 from coordinator.http_framework.calls import HttpCall
@@ -26,7 +32,14 @@ from coordinator.http_framework.many_keys import (
     run_all,
     unchanged_since,
 )
-from coordinator.http_framework.values import Revision, signature, text_of
+from coordinator.http_framework.values import (
+    ChangeRevision,
+    ChangeTime,
+    Revision,
+    WriteRevision,
+    signature,
+    text_of,
+)
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
@@ -74,24 +87,26 @@ class HistoryQuery(Struct, kw_only=True):
     """Parameters for reading the history of an application."""
 
     application: ApplicationName
-    limit: Annotated[int, Meta(ge=1, le=CHANGES_MAX)] = 100
+    limit: Annotated[
+        int, Meta(ge=1, le=CHANGES_MAX, description="The maximum number of changes.")
+    ] = 100
     before: Annotated[Revision, Meta(description="Return only changes before this revision.")] = 0
 
 
 class ChangedKey(Struct, kw_only=True):
     """A key that was changed. It holds a configuration document or a single property."""
 
-    key: str
-    deleted: bool = False
+    key: StoredKey
+    deleted: Annotated[bool, Meta(description="Whether the change deleted the key.")] = False
 
 
 class Change(Struct, kw_only=True):
     """All changes of an application's configuration in one revision."""
 
-    revision: int
-    time: str | UnsetType = UNSET
+    revision: ChangeRevision
+    time: ChangeTime | UnsetType = UNSET
     author: Annotated[str, Meta(description="The user who made the change.")] | UnsetType = UNSET
-    keys: list[ChangedKey]
+    keys: Annotated[list[ChangedKey], Meta(description="The keys that changed.")]
 
 
 class Changes(Struct, kw_only=True):
@@ -100,7 +115,7 @@ class Changes(Struct, kw_only=True):
     If the changes affect many keys, the list may be shorter than `limit` even though older changes exist.
     """
 
-    changes: list[Change]
+    changes: Annotated[list[Change], Meta(description="One entry for each revision.")]
 
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
@@ -146,15 +161,15 @@ class Difference(Struct, kw_only=True):
     `before` or `after` is missing if the document did not exist at that revision, or was not UTF-8 text.
     """
 
-    key: str
-    before: str | UnsetType = UNSET
-    after: str | UnsetType = UNSET
+    key: StoredKey
+    before: Annotated[str | UnsetType, Meta(description="The text at the revision `from`.")] = UNSET
+    after: Annotated[str | UnsetType, Meta(description="The text at the revision `to`.")] = UNSET
 
 
 class Differences(Struct, kw_only=True):
     """The documents that differ between two revisions."""
 
-    differences: list[Difference]
+    differences: Annotated[list[Difference], Meta(description="One entry for each document.")]
     etag: ETag
 
 
@@ -186,16 +201,16 @@ def _values(kvs: Sequence[KeyValue]) -> dict[bytes, bytes]:
 class Rollback(Struct, kw_only=True, forbid_unknown_fields=True):
     """The revision to roll back to, and optionally the one document to roll back."""
 
-    revision: Revision
+    revision: Annotated[Revision, Meta(description="The revision to restore.")]
     key: DocumentKey | UnsetType = UNSET
 
 
 class RolledBack(Struct, kw_only=True):
     """The result of a rollback."""
 
-    revision: int
-    written: list[str]
-    deleted: list[str]
+    revision: WriteRevision
+    written: Annotated[list[str], Meta(description="The keys that were restored.")]
+    deleted: Annotated[list[str], Meta(description="The keys that were deleted.")]
 
 
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
@@ -310,11 +325,16 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
 class RolloutReply(Struct, kw_only=True):
     """The state of a rollout, which gives a new version of a configuration document to some programs first."""
 
-    revision: int
-    key: str
-    percent: float
-    labels: dict[str, str]
-    ended: bool
+    revision: WriteRevision
+    key: StoredKey
+    percent: Annotated[
+        float, Meta(description="The percentage of programs that get the new version.")
+    ]
+    labels: Annotated[
+        dict[str, str],
+        Meta(description="Programs with all these labels get it regardless of `percent`."),
+    ]
+    ended: Annotated[bool, Meta(description="Whether the rollout was completed or cancelled.")]
 
 
 async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
@@ -416,10 +436,10 @@ def _change(before: NextVersion | None, wanted: Rollout) -> NextVersion:
 class Fault(Struct, kw_only=True):
     """A program's report that it can't use the newest configuration documents, and keeps its previous settings."""
 
-    instance: str
-    profiles: list[str] = []
-    label: str = ""
-    error: str
+    instance: ProgramName
+    profiles: Annotated[list[str], Meta(description="The program's active profiles.")] = []
+    label: ProgramLabel = ""
+    error: Annotated[str, Meta(description="Why the program can't use the documents.")]
     since_ms: Annotated[
         int, Meta(description="The time at which the fault began, in milliseconds since 1970.")
     ] = 0
@@ -428,7 +448,7 @@ class Fault(Struct, kw_only=True):
 class Faults(Struct, kw_only=True):
     """The programs that have reported that they can't apply an application's latest configuration."""
 
-    faults: list[Fault]
+    faults: Annotated[list[Fault], Meta(description="One entry for each program.")]
 
 
 async def list_faults(call: HttpCall, query: ApplicationPath) -> Faults:

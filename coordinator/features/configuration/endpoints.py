@@ -36,14 +36,18 @@ from coordinator_common.configuration.rollouts import NEXT, Program, read_next
 from coordinator_common.configuration.sources import Request
 
 ApplicationName = Annotated[str, Meta(min_length=1, description="The name of the application.")]
+StoredKey = Annotated[str, Meta(description="The key of the document.")]
+Profiles = Annotated[list[str], Meta(description="The profiles that have documents.")]
+ProgramName = Annotated[str, Meta(description="The program's instance name.")]
+ProgramLabel = Annotated[str, Meta(description="The label whose documents the program reads.")]
 
 
 class Application(Struct, kw_only=True):
     """A summary of the configuration that is stored for one application."""
 
-    name: str
-    profiles: list[str]
-    labels: list[str]
+    name: Annotated[str, Meta(description="The name of the application.")]
+    profiles: Profiles
+    labels: Annotated[list[str], Meta(description="The labels that have documents.")]
     documents: Annotated[
         int,
         Meta(
@@ -63,7 +67,7 @@ class Application(Struct, kw_only=True):
 class Applications(Struct, kw_only=True):
     """All applications with configuration."""
 
-    applications: list[Application]
+    applications: Annotated[list[Application], Meta(description="One entry for each application.")]
 
 
 async def list_applications(call: HttpCall) -> Applications:
@@ -107,7 +111,7 @@ class ApplicationPath(Struct, kw_only=True):
 class NextReply(Struct, kw_only=True):
     """The next version of a document, which a rollout gives to some programs first."""
 
-    value: str
+    value: Annotated[str, Meta(description="The text of the next version.")]
     percent: Annotated[
         float,
         Meta(
@@ -123,16 +127,16 @@ class NextReply(Struct, kw_only=True):
             "`client.config`."
         ),
     ]
-    revision: int
+    revision: Annotated[int, Meta(description="The revision of the rollout's last change.")]
     etag: ETag
 
 
 class Document(Struct, kw_only=True):
     """A configuration document, or a single property that is stored in a key of its own."""
 
-    key: str
-    profile: str
-    label: str
+    key: StoredKey
+    profile: Annotated[str, Meta(description="The profile to which it applies.")]
+    label: Annotated[str, Meta(description="The label to which it belongs.")]
     format: (
         Annotated[str, Meta(description="The format of the document, such as `yaml`.")] | UnsetType
     ) = UNSET
@@ -148,8 +152,8 @@ class Document(Struct, kw_only=True):
     ) = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    revision: int
-    time: str | UnsetType = UNSET
+    revision: Annotated[int, Meta(description="The revision of the key's last write.")]
+    time: Annotated[str | UnsetType, Meta(description="The time of the key's last write.")] = UNSET
     author: Annotated[str, Meta(description="The user who last wrote the key.")] | UnsetType = UNSET
     schema: (
         Annotated[str, Meta(description="The key of the document's JSON Schema, if it has one.")]
@@ -167,7 +171,7 @@ class Document(Struct, kw_only=True):
 class Documents(Struct, kw_only=True):
     """The documents of an application."""
 
-    documents: list[Document]
+    documents: Annotated[list[Document], Meta(description="One entry for each document.")]
 
 
 async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
@@ -272,8 +276,8 @@ class MergedQuery(Struct, kw_only=True):
 class Property(Struct, kw_only=True):
     """The value of a configuration property, and the name of the document that supplies it."""
 
-    value: Any
-    source: str
+    value: Annotated[Any, Meta(description="The value after merging.")]
+    source: Annotated[str, Meta(description="The document that supplies the value.")]
 
 
 class Merged(Struct, kw_only=True):

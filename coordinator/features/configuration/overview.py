@@ -9,7 +9,11 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.features.configuration.endpoints import by_application, fault_in
+from coordinator.features.configuration.endpoints import (
+    Profiles,
+    by_application,
+    fault_in,
+)
 from coordinator.features.configuration.reading import readable_keys
 from coordinator.features.configuration.refresh_records import refreshed_instances
 from coordinator.http_framework.calls import HttpCall
@@ -32,9 +36,9 @@ REMEMBERED_MAX = 50_000
 class ApplicationRow(Struct, kw_only=True):
     """A summary of an application's configuration. It covers only the keys that the caller may read."""
 
-    name: str
-    documents: int
-    profiles: list[str]
+    name: Annotated[str, Meta(description="The name of the application.")]
+    documents: Annotated[int, Meta(description="The number of documents and single properties.")]
+    profiles: Profiles
     unreadable: Annotated[int, Meta(description="The number of documents that can't be parsed.")]
     unchecked: Annotated[
         int,
@@ -67,13 +71,15 @@ class ApplicationRow(Struct, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
-    author: str | UnsetType = UNSET
+    author: Annotated[
+        str | UnsetType, Meta(description="The user who wrote the newest document.")
+    ] = UNSET
 
 
 class ApplicationRows(Struct, kw_only=True):
     """Applications in ascending order of name."""
 
-    rows: list[ApplicationRow]
+    rows: Annotated[list[ApplicationRow], Meta(description="One entry for each application.")]
 
 
 class Overview:

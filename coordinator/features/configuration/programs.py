@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.refreshes import record_key
-from coordinator.features.configuration.endpoints import ApplicationPath
+from coordinator.features.configuration.endpoints import ApplicationPath, ProgramLabel, ProgramName
 from coordinator.features.configuration.reading import read_keys
 from coordinator.features.configuration.refresh_records import (
     NO_KEYS,
@@ -41,9 +41,9 @@ REPORT_BYTES_MAX = 16 * 1024
 class RunningProgram(Struct, kw_only=True):
     """A running program, with the version of the configuration that it uses."""
 
-    instance: str
-    profiles: tuple[str, ...]
-    label: str
+    instance: ProgramName
+    profiles: Annotated[tuple[str, ...], Meta(description="The program's active profiles.")]
+    label: ProgramLabel
     revision: Annotated[
         int,
         Meta(
@@ -90,7 +90,7 @@ class RunningPrograms(Struct, kw_only=True):
     listed if it has registered to be told when to reload its configuration.
     """
 
-    programs: list[RunningProgram]
+    programs: Annotated[list[RunningProgram], Meta(description="One entry for each program.")]
 
 
 class Programs:

@@ -10,7 +10,12 @@ from coordinator.audit.entries import format_time
 from coordinator.catalog.reading.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
+from coordinator.http_framework.catalog_reads import (
+    DisplayNames,
+    ServiceName,
+    catch_up,
+    display_names,
+)
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.work.steps import TimeSlicer
@@ -19,7 +24,7 @@ from coordinator.work.steps import TimeSlicer
 class DeadService(Struct, kw_only=True):
     """A service that has lost all its instances through failures."""
 
-    name: str
+    name: ServiceName
     time: Annotated[str, Meta(description="When the service's last instance was removed.")]
     cause: Annotated[
         Fault,
@@ -64,7 +69,7 @@ class DeadServiceList(Struct, kw_only=True):
 class WhichDeadService(Struct, kw_only=True):
     """The parameter that names the dead service to dismiss."""
 
-    service: str
+    service: ServiceName
 
 
 class Dismissal(Struct, kw_only=True):

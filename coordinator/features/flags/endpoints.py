@@ -57,7 +57,7 @@ from coordinator.http_framework.many_keys import (
 )
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local
-from coordinator.http_framework.values import signature
+from coordinator.http_framework.values import ReadRevision, WriteRevision, signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector, Txn
 from coordinator.state.model import Access
@@ -169,7 +169,7 @@ class FlagsQuery(Struct, kw_only=True):
 class FlagSummary(Struct, kw_only=True):
     """A feature flag. If its current definition is invalid, the fields describe the last valid definition."""
 
-    key: str
+    key: Annotated[str, Meta(description="The name of the flag, without the prefix `/flags/`.")]
     type: (
         Annotated[
             str,
@@ -202,7 +202,7 @@ class FlagSummary(Struct, kw_only=True):
     ) = UNSET
     gets: Gets | UnsetType = UNSET
     switched_off: SwitchedOff | UnsetType = UNSET
-    rollout: Rollout | UnsetType = UNSET
+    rollout: Annotated[Rollout | UnsetType, Meta(description="The flag's gradual rollout.")] = UNSET
     constant: (
         Annotated[bool, Meta(description="Whether all users get the same value.")] | UnsetType
     ) = UNSET
@@ -284,7 +284,9 @@ class Context(Struct, kw_only=True, forbid_unknown_fields=True):
     """The end user for whom a flag is evaluated."""
 
     user: Annotated[str | int | None, Meta(description="The id of the end user.")] = None
-    attributes: dict[str, Any] = {}
+    attributes: Annotated[
+        dict[str, Any], Meta(description="The attributes that targeting rules can test.")
+    ] = {}
 
 
 class Explanation(Struct, kw_only=True):
@@ -296,14 +298,14 @@ class Explanation(Struct, kw_only=True):
             description="The flag's value for the user, or null if the program's own default applies."
         ),
     ]
-    variant: str | None
+    variant: Annotated[str | None, Meta(description="The variant that the user gets, if any.")]
     reason: Annotated[
         str, Meta(description="OpenFeature's reason code for the result, such as `SPLIT`.")
     ]
     when: Annotated[
         Any, Meta(description="The first condition of the targeting rule that the user meets.")
     ] = UNSET
-    error: str | UnsetType = UNSET
+    error: Annotated[str | UnsetType, Meta(description="Why the evaluation failed.")] = UNSET
 
 
 class MetricsReply(Struct, kw_only=True):
@@ -348,9 +350,9 @@ class WrittenFlag(Written, kw_only=True):
 class ImportedFlags(Struct, kw_only=True):
     """The result of an import of flags."""
 
-    revision: int
-    written: int
-    deleted: int
+    revision: WriteRevision
+    written: Annotated[int, Meta(description="The number of flags written.")]
+    deleted: Annotated[int, Meta(description="Always 0.")]
     left_out: (
         Annotated[
             list[str],
@@ -399,8 +401,8 @@ class ImportedFlags(Struct, kw_only=True):
 class Flags(Struct, kw_only=True):
     """Flags in ascending order of their keys."""
 
-    revision: int
-    flags: list[FlagSummary]
+    revision: ReadRevision
+    flags: Annotated[list[FlagSummary], Meta(description="The flags of this page.")]
     next: HasNext | UnsetType = UNSET
 
 

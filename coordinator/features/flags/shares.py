@@ -30,7 +30,7 @@ class Share(Struct, kw_only=True):
         str | None,
         Meta(description="The name of the variant, or null if each program uses its own default."),
     ]
-    percent: float
+    percent: Annotated[float, Meta(description="The percentage of the group's users.")]
 
 
 class Group(Struct, kw_only=True):

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.values import text_of
+from coordinator.http_framework.values import UserName, WriteRevision, text_of
 from coordinator.state.commands import Compare, unchanged
 from coordinator_common.quota_keys import Amount, key_of
 
@@ -32,7 +32,7 @@ class QuotaAmounts(Struct, kw_only=True, forbid_unknown_fields=True):
     `keys` and `size_bytes` apply to a prefix. `sessions`, `watches` and `writes_per_s` apply to a user.
     """
 
-    keys: Amount | UnsetType = UNSET
+    keys: Annotated[Amount | UnsetType, Meta(description="The number of keys.")] = UNSET
     size_bytes: (
         Annotated[
             Amount,
@@ -40,7 +40,7 @@ class QuotaAmounts(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    sessions: Amount | UnsetType = UNSET
+    sessions: Annotated[Amount | UnsetType, Meta(description="The number of sessions.")] = UNSET
     watches: (
         Annotated[
             Amount,
@@ -60,29 +60,31 @@ class QuotaAmounts(Struct, kw_only=True, forbid_unknown_fields=True):
 class Quota(Struct, kw_only=True):
     """The quota of a prefix or of a user."""
 
-    prefix: str | UnsetType = UNSET
+    prefix: Annotated[str | UnsetType, Meta(description="The prefix whose keys are limited.")] = (
+        UNSET
+    )
     prefix_base64: (
         Annotated[
             str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
         ]
         | UnsetType
     ) = UNSET
-    user: str | UnsetType = UNSET
-    limits: QuotaAmounts
-    used: QuotaAmounts
+    user: UserName | UnsetType = UNSET
+    limits: Annotated[QuotaAmounts, Meta(description="The amounts that are allowed.")]
+    used: Annotated[QuotaAmounts, Meta(description="The amounts in use.")]
     etag: ETag | UnsetType = UNSET
 
 
 class Quotas(Struct, kw_only=True):
     """The quotas of prefixes, followed by the quotas of users, each in ascending order."""
 
-    quotas: list[Quota]
+    quotas: Annotated[list[Quota], Meta(description="One entry for each quota.")]
 
 
 class QuotaChanged(Struct, kw_only=True):
     """The result of setting or deleting a quota."""
 
-    revision: int
+    revision: WriteRevision
 
 
 class UserUsage(Struct, kw_only=True):
@@ -95,7 +97,7 @@ class UserUsage(Struct, kw_only=True):
     keys: Annotated[
         int, Meta(description="The number of keys whose last write was made by this user.")
     ]
-    sessions: int
+    sessions: Annotated[int, Meta(description="The number of sessions.")]
     space_bytes: Annotated[
         int,
         Meta(
@@ -130,7 +132,7 @@ class UserUsage(Struct, kw_only=True):
 class Usage(Struct, kw_only=True):
     """The resource usage of at most 10,000 users, in descending order of `space_bytes`."""
 
-    users: list[UserUsage]
+    users: Annotated[list[UserUsage], Meta(description="One entry for each user.")]
 
 
 async def list_quotas(call: HttpCall) -> Quotas:

@@ -17,6 +17,7 @@ from coordinator.http_framework.values import (
     Base64Key,
     Revision,
     TextKey,
+    WriteRevision,
     bytes_of,
     text_of,
 )
@@ -71,16 +72,16 @@ class NewWebhook(Struct, kw_only=True, forbid_unknown_fields=True):
 class WebhookDelivery(Struct, kw_only=True):
     """A request to a webhook's target, and the result of its last attempt."""
 
-    time: str
+    time: Annotated[str, Meta(description="When the last attempt began.")]
     revision: Annotated[
         int,
         Meta(
             description="The revision up to which this request to the webhook's URL reported changes."
         ),
     ]
-    accepted: bool
-    attempts: int
-    duration_ms: int
+    accepted: Annotated[bool, Meta(description="Whether the target answered with 2xx.")]
+    attempts: Annotated[int, Meta(description="How often the request was tried.")]
+    duration_ms: Annotated[int, Meta(description="How long the last attempt took.")]
     status: (
         Annotated[
             int, Meta(description="The HTTP status of the target's answer, if the target answered.")
@@ -95,7 +96,7 @@ class WebhookDelivery(Struct, kw_only=True):
 class WebhookReply(Struct, kw_only=True):
     """A webhook with its delivery status."""
 
-    id: str
+    id: Annotated[str, Meta(description="The id of the webhook.")]
     url: Url
     prefix: TextPrefix | UnsetType = UNSET
     prefix_base64: Base64Prefix | UnsetType = UNSET
@@ -182,13 +183,13 @@ class CreatedWebhook(WebhookReply, kw_only=True):
 class Webhooks(Struct, kw_only=True):
     """The webhooks that the user may see."""
 
-    webhooks: list[WebhookReply]
+    webhooks: Annotated[list[WebhookReply], Meta(description="One entry for each webhook.")]
 
 
 class WebhookPath(Struct, kw_only=True):
     """The path parameter that names a webhook."""
 
-    id: str
+    id: Annotated[str, Meta(description="The id of the webhook.")]
 
 
 class WebhookChange(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -201,7 +202,7 @@ class WebhookChange(Struct, kw_only=True, forbid_unknown_fields=True):
 class Deleted(Struct, kw_only=True):
     """The result of deleting a webhook."""
 
-    revision: int
+    revision: WriteRevision
 
 
 class WebhookApi:

@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.browsers import page_token
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.values import text_of
+from coordinator.http_framework.values import UserName, text_of
 from coordinator.state.model import Access
 
 RANGES_MAX = 1000
@@ -18,27 +18,27 @@ RANGES_MAX = 1000
 class Credentials(Struct, kw_only=True, forbid_unknown_fields=True):
     """The user name and the password for a login."""
 
-    user: str
-    password: str
+    user: UserName
+    password: Annotated[str, Meta(description="The user's password.")]
 
 
 class Login(Struct, kw_only=True):
     """A login token, which the client sends in the header `Authorization: Bearer TOKEN`."""
 
-    token: str
-    expires_in_s: int
+    token: Annotated[str, Meta(description="The secret token.")]
+    expires_in_s: Annotated[int, Meta(description="How long the token is valid.")]
 
 
 class Logout(Struct, kw_only=True, forbid_unknown_fields=True):
     """The token of the login to end."""
 
-    token: str
+    token: Annotated[str, Meta(description="The token that the login returned.")]
 
 
 class LoggedOut(Struct, kw_only=True):
     """The confirmation that the token is not valid any more."""
 
-    logged_out: bool
+    logged_out: Annotated[bool, Meta(description="Always true.")]
 
 
 class KeyRange(Struct, kw_only=True):
@@ -48,12 +48,16 @@ class KeyRange(Struct, kw_only=True):
         Annotated[str, Meta(description="The first key of the range, if it is UTF-8 text.")]
         | UnsetType
     ) = UNSET
-    start_base64: str | UnsetType = UNSET
+    start_base64: Annotated[
+        str | UnsetType, Meta(description="`start` in base64, if it is not UTF-8.")
+    ] = UNSET
     end: (
         Annotated[str, Meta(description="The exclusive end of the range, if it is UTF-8 text.")]
         | UnsetType
     ) = UNSET
-    end_base64: str | UnsetType = UNSET
+    end_base64: Annotated[
+        str | UnsetType, Meta(description="`end` in base64, if it is not UTF-8.")
+    ] = UNSET
 
 
 class Me(Struct, kw_only=True):
@@ -68,7 +72,7 @@ class Me(Struct, kw_only=True):
             description="Whether that user exists. A certificate, such as a proxy's, may have any name."
         ),
     ]
-    roles: list[str]
+    roles: Annotated[list[str], Meta(description="The names of the user's roles.")]
     users_enabled: Annotated[
         bool,
         Meta(
@@ -82,7 +86,9 @@ class Me(Struct, kw_only=True):
             description="The ranges of keys that the caller may read. Only the first 1000 ranges are listed."
         ),
     ]
-    may_write: list[KeyRange]
+    may_write: Annotated[
+        list[KeyRange], Meta(description="The ranges of keys that the caller may write.")
+    ]
     page_token: Annotated[
         str,
         Meta(

@@ -27,7 +27,7 @@ _TITLES = {"dns": "DNS", "zookeeper": "ZooKeeper"}
 class Address(Struct, kw_only=True):
     """The address at which a node serves one protocol."""
 
-    protocol: str
+    protocol: Annotated[str, Meta(description="The name of the protocol.")]
     address: Annotated[
         str,
         Meta(
@@ -43,7 +43,7 @@ class Address(Struct, kw_only=True):
 class Addresses(Struct, kw_only=True):
     """The addresses of the node that replies."""
 
-    addresses: list[Address]
+    addresses: Annotated[list[Address], Meta(description="One entry for each protocol.")]
 
 
 class AddressList:

@@ -13,6 +13,7 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import SelectedKeys, describe_keys
+from coordinator.http_framework.values import NodeName
 
 PARTS_MAX = 16
 """The maximum number of calls of `AuditLog.search_back` for one request. Each call searches a part of the log."""
@@ -28,31 +29,38 @@ class AuditQuery(Struct, kw_only=True):
     prefix: Annotated[
         bytes, Meta(description="Return only entries about keys with this prefix.")
     ] = b""
-    event: Literal["login", "denied", "change"] | None = None
+    event: Annotated[
+        Literal["login", "denied", "change"] | None,
+        Meta(description="Return only entries of this kind."),
+    ] = None
     limit: Limit = 100
     next: Next | None = None
 
 
 class AuditEntry(Struct, kw_only=True):
-    """An entry of the audit log. docs/operate/security.md explains its fields."""
+    """An entry of the audit log. docs/reference/security.md lists what is recorded."""
 
-    time: str
-    event: str
-    user: str
-    client: str
-    action: str
-    keys: SelectedKeys | UnsetType = UNSET
-    details: dict[str, str]
-    result: str
-    count: int
-    since: str | UnsetType = UNSET
+    time: Annotated[str, Meta(description="When the entry was recorded.")]
+    event: Annotated[str, Meta(description="`login`, `denied`, `change` or `lost`.")]
+    user: Annotated[str, Meta(description="The user who made the request, if known.")]
+    client: Annotated[str, Meta(description="The address from which the request came.")]
+    action: Annotated[str, Meta(description="What was done or refused.")]
+    keys: Annotated[
+        SelectedKeys | UnsetType, Meta(description="The keys that the request was about.")
+    ] = UNSET
+    details: Annotated[dict[str, str], Meta(description="The subject of a change, such as a role.")]
+    result: Annotated[str, Meta(description="`OK`, or the reason of the error.")]
+    count: Annotated[int, Meta(description="The number of events that the entry combines.")]
+    since: Annotated[
+        str | UnsetType, Meta(description="When the first of the combined events happened.")
+    ] = UNSET
 
 
 class AuditEntries(Struct, kw_only=True):
     """A page of one node's audit log, newest first. A page may be short or empty even if more pages follow."""
 
-    node: str
-    entries: list[AuditEntry]
+    node: NodeName
+    entries: Annotated[list[AuditEntry], Meta(description="The entries of this page.")]
     damaged: Annotated[
         int, Meta(description="The number of damaged lines in the log that could not be read.")
     ]

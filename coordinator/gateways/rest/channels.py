@@ -23,7 +23,7 @@ from coordinator.http_framework.server_sent_events import (
     progress,
     send_events,
 )
-from coordinator.http_framework.values import Base64Value, TextValue, text_of
+from coordinator.http_framework.values import Base64Value, NodeName, TextValue, text_of
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 from coordinator.state.model import Access
@@ -47,7 +47,7 @@ Pattern = Annotated[
 class Channel(Struct, kw_only=True):
     """The path parameter that names a channel."""
 
-    channel: bytes
+    channel: Annotated[bytes, Meta(description="The name of the channel.")]
 
 
 class Receivers(Struct, kw_only=True):
@@ -106,13 +106,13 @@ class PatternEntry(Struct, kw_only=True):
 
     pattern: TextName | UnsetType = UNSET
     pattern_base64: Base64Name | UnsetType = UNSET
-    subscribers: int
+    subscribers: Annotated[int, Meta(description="The number of the pattern's subscribers.")]
 
 
 class MemberEntry(Struct, kw_only=True):
     """The pub/sub statistics of one node since it started."""
 
-    name: str
+    name: NodeName
     subscribers: Annotated[
         int, Meta(description="The number of the node's clients that currently have subscriptions.")
     ]
@@ -140,8 +140,10 @@ class MemberEntry(Struct, kw_only=True):
 class ChannelList(Struct, kw_only=True):
     """The pub/sub channels and patterns that are in use anywhere in the cluster."""
 
-    channels: list[ChannelEntry]
-    patterns: list[PatternEntry]
+    channels: Annotated[
+        list[ChannelEntry], Meta(description="The channels with subscribers or recent messages.")
+    ]
+    patterns: Annotated[list[PatternEntry], Meta(description="The patterns with subscribers.")]
     members: Annotated[
         list[MemberEntry],
         Meta(

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.values import Id
+from coordinator.http_framework.values import Id, NodeName, ReadRevision
 from coordinator.node.health.polls import member_lags
 from coordinator.version import BUILD
 
@@ -29,7 +29,7 @@ class Member(Struct, kw_only=True):
     """A member of the cluster."""
 
     id: Id
-    name: str
+    name: NodeName
     role: Role
     connected: Annotated[
         bool, Meta(description="Whether the node that replies is connected to this member.")
@@ -63,7 +63,7 @@ class Alarm(Struct, kw_only=True):
             description="The name of the affected member. It is empty if the alarm concerns the whole cluster."
         ),
     ]
-    message: str
+    message: Annotated[str, Meta(description="What is wrong.")]
 
 
 class Outage(Struct, kw_only=True):
@@ -85,8 +85,8 @@ class Cluster(Struct, kw_only=True):
     """The status of the cluster, as seen by the node that replies."""
 
     id: Id
-    revision: int
-    term: int
+    revision: ReadRevision
+    term: Annotated[int, Meta(description="Raft's term, which grows with each election.")]
     leader: Annotated[
         str,
         Meta(
@@ -101,25 +101,29 @@ class Cluster(Struct, kw_only=True):
             "than a leader election."
         ),
     ]
-    members: list[Member]
-    alarms: list[Alarm]
-    node: Node
+    members: Annotated[list[Member], Meta(description="The voters and learners.")]
+    alarms: Annotated[list[Alarm], Meta(description="The alarms that are raised.")]
+    node: Annotated[Node, Meta(description="The node that replies.")]
 
 
 class Node(Struct, kw_only=True):
     """The status of the node that replies."""
 
-    name: str
-    version: str
-    uptime_s: float
-    keys: int
-    sessions: int
-    watches: int
-    compacted_revision: int
-    state_size_bytes: int
-    state_size_bytes_max: int
-    history_size_bytes: int
-    disk_free_bytes: int | None
+    name: NodeName
+    version: Annotated[str, Meta(description="The version of Coordinator that it runs.")]
+    uptime_s: Annotated[float, Meta(description="The time since the node started.")]
+    keys: Annotated[int, Meta(description="The number of keys.")]
+    sessions: Annotated[int, Meta(description="The number of sessions.")]
+    watches: Annotated[int, Meta(description="The number of watches on this node.")]
+    compacted_revision: Annotated[
+        int, Meta(description="The revision up to which history was dropped, or 0.")
+    ]
+    state_size_bytes: Annotated[int, Meta(description="The size of the state.")]
+    state_size_bytes_max: Annotated[int, Meta(description="The quota for the size of the state.")]
+    history_size_bytes: Annotated[int, Meta(description="The size of the retained history.")]
+    disk_free_bytes: Annotated[
+        int | None, Meta(description="The free space for the data folder, if known.")
+    ]
     staleness_s: Annotated[
         float | None,
         Meta(

@@ -14,7 +14,7 @@ from coordinator.catalog.reading import last_lists
 from coordinator.catalog.reading.endpoints import EndpointFollower, Signal, Wanted
 from coordinator.gateways.rest.services import audience_of, ports_of
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import catch_up
+from coordinator.http_framework.catalog_reads import ServiceName, catch_up
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
@@ -52,7 +52,7 @@ class Filter(Struct, kw_only=True):
 class ServiceQuery(Filter, kw_only=True):
     """Parameters for streaming the endpoints of one service."""
 
-    service: str
+    service: ServiceName
 
 
 class PrefixQuery(Filter, kw_only=True):

@@ -58,7 +58,9 @@ class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
             "presets need no name.",
         ),
     ] = ""
-    access: AccessName | UnsetType = UNSET
+    access: Annotated[AccessName | UnsetType, Meta(description="What the permission allows.")] = (
+        UNSET
+    )
     kind: (
         Annotated[
             Literal["key", "prefix", "range"],
@@ -73,13 +75,15 @@ class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
     end: Annotated[str, Meta(description="The exclusive end of a range of keys.")] | UnsetType = (
         UNSET
     )
-    end_base64: str | UnsetType = UNSET
+    end_base64: Annotated[
+        str | UnsetType, Meta(description="`end` in base64, if it is not UTF-8.")
+    ] = UNSET
 
 
 class PurposeDescription(Struct, kw_only=True):
     """A purpose, which is a preset of permissions. Each purpose is also an option of `coordctl role grant`."""
 
-    purpose: str
+    purpose: Annotated[str, Meta(description="The name to use in a grant.")]
     takes: Annotated[
         str,
         Meta(
@@ -87,13 +91,13 @@ class PurposeDescription(Struct, kw_only=True):
             "empty if the purpose takes no argument."
         ),
     ]
-    description: str
+    description: Annotated[str, Meta(description="What the purpose allows.")]
 
 
 class Purposes(Struct, kw_only=True):
     """The purposes (permission presets) that can be granted to a role."""
 
-    purposes: list[PurposeDescription]
+    purposes: Annotated[list[PurposeDescription], Meta(description="One entry for each purpose.")]
 
 
 async def list_purposes(call: HttpCall) -> Purposes:

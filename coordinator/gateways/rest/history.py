@@ -13,6 +13,8 @@ from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import Local, ValueLimit, one_key
 from coordinator.http_framework.values import (
     Base64Value,
+    ChangeRevision,
+    ChangeTime,
     Id,
     TextValue,
     shorten,
@@ -37,10 +39,10 @@ class HistoryQuery(Struct, kw_only=True):
 class Version(Struct, kw_only=True):
     """One version in the history of a key: a write or a deletion."""
 
-    revision: int
-    time: str | UnsetType = UNSET
+    revision: ChangeRevision
+    time: ChangeTime | UnsetType = UNSET
     author: Annotated[str, Meta(description="The user who made this change.")] | UnsetType = UNSET
-    deleted: bool = False
+    deleted: Annotated[bool, Meta(description="Whether the change deleted the key.")] = False
     cause: (
         Annotated[str, Meta(description="Why the key was deleted, such as `session_expired`.")]
         | UnsetType
@@ -62,7 +64,7 @@ class Version(Struct, kw_only=True):
 class History(Struct, kw_only=True):
     """The retained versions of a key, newest first."""
 
-    versions: list[Version]
+    versions: Annotated[list[Version], Meta(description="The versions of this page.")]
     next: HasNext | UnsetType = UNSET
 
 

@@ -24,23 +24,21 @@ from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.services import Instance, check_id, describe
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import catch_up
+from coordinator.http_framework.catalog_reads import CheckState, catch_up
 from coordinator.http_framework.conditions import ETag
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.values import signature
+from coordinator.http_framework.values import ChangeRevision, ChangeTime, signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
 from coordinator_common.services.check_definitions import HttpTarget, InvalidCheck, parse_check
 
 CHANGES_SHOWN = 50
 
-Time = Annotated[str, Meta(description="The time of the change, if it is known.")]
-
 
 class CheckDetails(Struct, kw_only=True):
     """A health check of an instance."""
 
-    name: str
+    name: Annotated[str, Meta(description="The name under which the check is stored.")]
     id: Annotated[
         str,
         Meta(
@@ -48,13 +46,15 @@ class CheckDetails(Struct, kw_only=True):
             "were registered through Consul's API."
         ),
     ]
-    kind: str
+    kind: Annotated[str, Meta(description="The kind of check, such as `http`.")]
     target: (
         Annotated[str, Meta(description="The URL or address that the check connects to.")]
         | UnsetType
     ) = UNSET
-    interval_s: float | UnsetType = UNSET
-    state: str
+    interval_s: Annotated[float | UnsetType, Meta(description="The time between two probes.")] = (
+        UNSET
+    )
+    state: CheckState
     output: Annotated[
         str,
         Meta(
@@ -71,10 +71,10 @@ class CheckDetails(Struct, kw_only=True):
 class InstanceChange(Struct, kw_only=True):
     """An event in the history of an instance."""
 
-    kind: past.Kind
-    revision: int
-    time: Time | UnsetType = UNSET
-    author: str | UnsetType = UNSET
+    kind: Annotated[past.Kind, Meta(description="What happened.")]
+    revision: ChangeRevision
+    time: ChangeTime | UnsetType = UNSET
+    author: Annotated[str | UnsetType, Meta(description="The user who made the change.")] = UNSET
     cause: Annotated[str, Meta(description="Why the instance was removed.")] | UnsetType = UNSET
     explanation: (
         Annotated[
@@ -91,10 +91,16 @@ class InstanceChange(Struct, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
-    check: str | UnsetType = UNSET
-    check_id: str | UnsetType = UNSET
-    state: str | UnsetType = UNSET
-    note: str | UnsetType = UNSET
+    check: Annotated[str | UnsetType, Meta(description="The name of the check that changed.")] = (
+        UNSET
+    )
+    check_id: Annotated[
+        str | UnsetType, Meta(description="The id with which that check was registered.")
+    ] = UNSET
+    state: Annotated[
+        str | UnsetType, Meta(description="The new state of the instance or check.")
+    ] = UNSET
+    note: Annotated[str | UnsetType, Meta(description="The text that explains the state.")] = UNSET
 
 
 class InstanceDetails(Struct, kw_only=True):
@@ -103,7 +109,7 @@ class InstanceDetails(Struct, kw_only=True):
     A removed instance is shown as it was last registered, in the state `removed` and without checks.
     """
 
-    instance: Instance
+    instance: Annotated[Instance, Meta(description="The registration and its state.")]
     key: Annotated[str, Meta(description="The key that stores the instance's definition.")]
     machine: Annotated[
         str | None, Meta(description="The address of the machine that the instance runs on.")
@@ -120,7 +126,9 @@ class InstanceDetails(Struct, kw_only=True):
         bool, Meta(description="Whether this is the only healthy instance of its service.")
     ]
     etag: ETag
-    checks: list[CheckDetails]
+    checks: Annotated[
+        list[CheckDetails], Meta(description="The health checks, with their latest results.")
+    ]
     changes: Annotated[
         list[InstanceChange],
         Meta(

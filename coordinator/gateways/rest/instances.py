@@ -18,9 +18,21 @@ from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.rest.last_healthy import write_if_match
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
 from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.catalog_reads import (
+    InstanceAddress,
+    InstanceId,
+    Metadata,
+    PortNumber,
+    PortProtocol,
+    ProgramVersion,
+    ServiceName,
+    Tags,
+    Weight,
+    Zone,
+)
 from coordinator.http_framework.conditions import IF_MATCH
 from coordinator.http_framework.endpoints import Endpoint, Reply
-from coordinator.http_framework.values import Id, session_of
+from coordinator.http_framework.values import Id, WriteRevision, session_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
 UP = "up"
@@ -31,15 +43,15 @@ STATUSES = ("starting", "passing", "warning", "critical", "draining", "maintenan
 class Which(Struct, kw_only=True):
     """The path parameters that name an instance."""
 
-    service: str
-    instance: str
+    service: ServiceName
+    instance: InstanceId
 
 
 class PortDefinition(Struct, kw_only=True, forbid_unknown_fields=True):
     """An additional, named port of an instance."""
 
-    port: int
-    protocol: str = ""
+    port: PortNumber
+    protocol: PortProtocol = ""
 
 
 class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -48,19 +60,21 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
     docs/reference/keys.md explains the instance's fields, and docs/guides/health.md explains the fields of checks.
     """
 
-    address: str
-    port: int
+    address: InstanceAddress
+    port: PortNumber
     ttl_s: Annotated[
         TtlSeconds,
         Meta(description="The instance is removed after this many seconds without a keep-alive."),
     ] = 30.0
     # These fields accept null, because JSON encoders write it for unset values, such as a nil map in Go.
-    ports: dict[str, int | PortDefinition] | None = None
-    metadata: dict[str, str] | None = None
-    tags: list[str] | None = None
-    weight: int | None = None
-    zone: str | None = None
-    version: str | None = None
+    ports: Annotated[
+        dict[str, int | PortDefinition] | None, Meta(description="Further ports, by name.")
+    ] = None
+    metadata: Metadata | None = None
+    tags: Tags | None = None
+    weight: Weight | None = None
+    zone: Zone | None = None
+    version: ProgramVersion | None = None
     checks: Annotated[
         dict[str, dict[str, Any]] | None,
         Meta(description="Maps the name of each health check to its definition."),
@@ -81,9 +95,9 @@ class Registration(Struct, kw_only=True, forbid_unknown_fields=True):
 class Registered(Struct, kw_only=True):
     """The result of a registration."""
 
-    revision: int
+    revision: WriteRevision
     session: Annotated[Id, Meta(description="The session that owns the instance.")]
-    ttl_s: float
+    ttl_s: Annotated[float, Meta(description="The `ttl_s` of the request.")]
 
 
 def may_change(node: UserNode, query: Which) -> None:
@@ -207,13 +221,13 @@ class StateChange(Struct, kw_only=True, forbid_unknown_fields=True):
             "docs/reference/keys.md lists."
         ),
     ]
-    reason: str = ""
+    reason: Annotated[str, Meta(description="The text to show as the instance's `note`.")] = ""
 
 
 class Changed(Struct, kw_only=True):
     """The result of changing or removing an instance."""
 
-    revision: int
+    revision: WriteRevision
 
 
 class WhoseInstance(Which, kw_only=True):

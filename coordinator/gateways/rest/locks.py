@@ -74,7 +74,7 @@ class LocksQuery(Struct, kw_only=True):
 class Contender(Struct, kw_only=True):
     """A program that holds or waits for a lock, a semaphore, or the leadership in an election."""
 
-    holds: bool
+    holds: Annotated[bool, Meta(description="True for a holder, and false for a waiter.")]
     shared: Annotated[
         bool, Meta(description="Whether the contender holds or wants a shared (read) lock.")
     ]
@@ -91,22 +91,26 @@ class Contender(Struct, kw_only=True):
         Annotated[str, Meta(description="The time of the last write to the contender's key.")]
         | UnsetType
     ) = UNSET
-    author: str | UnsetType = UNSET
+    author: Annotated[
+        str | UnsetType, Meta(description="The user who wrote the contender's key.")
+    ] = UNSET
 
 
 class Lock(Struct, kw_only=True):
     """A lock, a semaphore or an election. Its strings are for display, so bytes that are not UTF-8 are escaped."""
 
-    name: str
+    name: Annotated[str, Meta(description="The name by which programs ask for it.")]
     path: Annotated[
         str,
         Meta(
             description="The common prefix of the lock's keys. For a Consul lock, this is the lock's only key."
         ),
     ]
-    kind: lock_queues.Kind
-    interface: lock_queues.Interface
-    holders: int
+    kind: Annotated[lock_queues.Kind, Meta(description="What the keys are used as.")]
+    interface: Annotated[
+        lock_queues.Interface, Meta(description="The kind of client whose key format it has.")
+    ]
+    holders: Annotated[int, Meta(description="The number of programs that hold it.")]
     waiting: Annotated[
         int | None,
         Meta(
@@ -123,7 +127,7 @@ class Lock(Struct, kw_only=True):
 class Locks(Struct, kw_only=True):
     """The locks whose keys the user may read, in ascending order of their paths."""
 
-    locks: list[Lock]
+    locks: Annotated[list[Lock], Meta(description="The locks of this page.")]
     incomplete: Annotated[
         bool,
         Meta(

@@ -19,7 +19,13 @@ from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.services import AttentionFirst, Instance, describe
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
+from coordinator.http_framework.catalog_reads import (
+    DisplayNames,
+    InstanceId,
+    ServiceName,
+    catch_up,
+    display_names,
+)
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.paging import HasNext, Limit, Next
@@ -47,7 +53,7 @@ class MachineQuery(WhichMachine, kw_only=True):
 class MachineInstance(Instance, kw_only=True):
     """An instance on a machine."""
 
-    service: str
+    service: ServiceName
     interface: Annotated[
         str, Meta(description="The API through which the instance was registered.")
     ]
@@ -56,8 +62,10 @@ class MachineInstance(Instance, kw_only=True):
 class Machine(Struct, kw_only=True):
     """A machine with its instances, which are ordered by service by default."""
 
-    address: str
-    names: list[str]
+    address: Annotated[str, Meta(description="The address of the machine.")]
+    names: Annotated[
+        list[str], Meta(description="Its names in Consul's and Eureka's registrations.")
+    ]
     count: Annotated[
         int, Meta(description="The number of the machine's instances on all pages together.")
     ]
@@ -93,7 +101,7 @@ class Machine(Struct, kw_only=True):
     ]
     etag: ETag
     partial: Partial
-    instances: list[MachineInstance]
+    instances: Annotated[list[MachineInstance], Meta(description="The instances of this page.")]
     display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
@@ -114,15 +122,21 @@ class Undrain(Struct, kw_only=True, forbid_unknown_fields=True):
 class Drain(Undrain, kw_only=True):
     """The options for draining a machine."""
 
-    reason: Annotated[str, Meta(max_length=machines.REASON_LENGTH_MAX)] = ""
+    reason: Annotated[
+        str,
+        Meta(
+            max_length=machines.REASON_LENGTH_MAX,
+            description="The text to add to each instance's `note`.",
+        ),
+    ] = ""
 
 
 class DrainedInstance(Struct, kw_only=True):
     """The result of a drain or an undrain for one instance."""
 
-    service: str
-    id: str
-    outcome: machines.Outcome
+    service: ServiceName
+    id: InstanceId
+    outcome: Annotated[machines.Outcome, Meta(description="What happened to the instance.")]
     state: Annotated[
         str,
         Meta(description="The instance's own state after the request, ignoring its health checks."),
@@ -136,8 +150,8 @@ class DrainedInstance(Struct, kw_only=True):
 class Drained(Struct, kw_only=True):
     """The result of draining or undraining a machine."""
 
-    address: str
-    instances: list[DrainedInstance]
+    address: Annotated[str, Meta(description="The address of the machine.")]
+    instances: Annotated[list[DrainedInstance], Meta(description="The result for each instance.")]
     display_names: DisplayNames | UnsetType = UNSET
     error: (
         Annotated[

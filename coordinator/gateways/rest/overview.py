@@ -17,7 +17,12 @@ from coordinator.errors import invalid
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.services import VALUES_SHOWN, count_some
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
+from coordinator.http_framework.catalog_reads import (
+    DisplayNames,
+    StateCounts,
+    catch_up,
+    display_names,
+)
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.paging import HasNext, Next
 from coordinator.http_framework.selection import Search, finds
@@ -47,11 +52,15 @@ class Row(Struct, kw_only=True):
     name: Annotated[
         str, Meta(description="The name of the service, or the address of the machine.")
     ]
-    health: Health
-    instances: int
-    healthy: int
-    states: dict[str, int]
-    interfaces: dict[str, int]
+    health: Annotated[Health, Meta(description="The overall health of the instances.")]
+    instances: Annotated[int, Meta(description="The number of instances.")]
+    healthy: Annotated[
+        int, Meta(description="The number of instances that are `passing` or `warning`.")
+    ]
+    states: StateCounts
+    interfaces: Annotated[
+        dict[str, int], Meta(description="The number of instances by the API that registered them.")
+    ]
     versions: (
         Annotated[
             dict[str, int],
@@ -108,7 +117,7 @@ class TableQuery(Struct, kw_only=True):
 
     search: Search = ""
     text: Search = ""
-    health: Health | None = None
+    health: Annotated[Health | None, Meta(description="Return only rows with this health.")] = None
     tag: Annotated[
         str,
         Meta(
@@ -122,8 +131,13 @@ class TableQuery(Struct, kw_only=True):
             "such as `consul`."
         ),
     ] = ""
-    sort: Literal["health", "name", "instances", "versions"] = "health"
-    reverse: bool = False
+    sort: Annotated[
+        Literal["health", "name", "instances", "versions"],
+        Meta(
+            description="The column to sort by. The worst health and the highest counts come first."
+        ),
+    ] = "health"
+    reverse: Annotated[bool, Meta(description="Reverse the order.")] = False
     limit: Annotated[
         int, Meta(ge=1, le=200, description="The maximum number of rows on a page.")
     ] = 50
@@ -133,12 +147,13 @@ class TableQuery(Struct, kw_only=True):
 class Table(Struct, kw_only=True):
     """One page of the table of services or of the table of machines.
 
-    `matching` is the number of rows, on all pages, that pass the request's filters. The other counts ignore the filters
-    and cover the whole table.
+    All counts but `matching` ignore the filters, and cover the whole table.
     """
 
-    rows: list[Row]
-    matching: int
+    rows: Annotated[list[Row], Meta(description="The rows of this page.")]
+    matching: Annotated[
+        int, Meta(description="The number of rows, on all pages, that pass the filters.")
+    ]
     healths: Annotated[
         dict[str, int],
         Meta(

@@ -13,7 +13,7 @@ from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import AtRevision, Local, Prefix, ValueLimit
-from coordinator.http_framework.values import Entry, entry, text_of
+from coordinator.http_framework.values import Entry, ReadRevision, entry, text_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector
@@ -41,7 +41,7 @@ class Entries(Struct, kw_only=True):
     """A page of keys in ascending order."""
 
     revision: Annotated[int, Meta(description="The revision at which the keys were read.")]
-    entries: list[Entry]
+    entries: Annotated[list[Entry], Meta(description="The keys of this page.")]
     count: Annotated[
         int, Meta(description="The number of keys on this page and all following pages.")
     ]
@@ -87,8 +87,8 @@ class Child(Struct, kw_only=True):
 class Children(Struct, kw_only=True):
     """The children of a path."""
 
-    revision: int
-    children: list[Child]
+    revision: ReadRevision
+    children: Annotated[list[Child], Meta(description="The children of this page.")]
     next: HasNext | UnsetType = UNSET
 
 

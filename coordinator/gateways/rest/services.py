@@ -25,13 +25,29 @@ from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.services.records import own_of
 from coordinator.gateways.rest.subscribers import using
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import DisplayNames, catch_up, display_names
+from coordinator.http_framework.catalog_reads import (
+    CheckState,
+    DisplayNames,
+    InstanceAddress,
+    InstanceId,
+    Metadata,
+    PortNumber,
+    PortProtocol,
+    ProgramVersion,
+    ServiceName,
+    StateCounts,
+    Tags,
+    Weight,
+    Zone,
+    catch_up,
+    display_names,
+)
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.long_polls import wait_for_change
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local, Search, Wait, finds
-from coordinator.http_framework.values import Id, signature
+from coordinator.http_framework.values import Id, ReadRevision, signature
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
@@ -61,8 +77,8 @@ class ServicesQuery(Struct, kw_only=True):
 class Summary(Struct, kw_only=True):
     """A service's name, with counts of its instances."""
 
-    name: str
-    instances: int
+    name: ServiceName
+    instances: Annotated[int, Meta(description="The number of instances.")]
     healthy: Annotated[
         int, Meta(description="The number of instances in the state `passing` or `warning`.")
     ]
@@ -77,8 +93,8 @@ class Summary(Struct, kw_only=True):
 class Services(Struct, kw_only=True):
     """Services in ascending order of name."""
 
-    revision: int
-    services: list[Summary]
+    revision: ReadRevision
+    services: Annotated[list[Summary], Meta(description="The services of this page.")]
     emptied: Annotated[
         list[str],
         Meta(
@@ -125,23 +141,23 @@ def _next(page_token: str) -> str | UnsetType:
 class Port(Struct, kw_only=True):
     """An additional, named port of an instance."""
 
-    port: int
-    protocol: str = "tcp"
+    port: PortNumber
+    protocol: PortProtocol = "tcp"
 
 
 class CheckResult(Struct, kw_only=True):
     """The result of a health check."""
 
-    state: str
-    note: str
+    state: CheckState
+    note: Annotated[str, Meta(description="The check's output.")]
 
 
 class Instance(Struct, kw_only=True):
-    """An instance of a service. docs/reference/keys.md explains its fields."""
+    """An instance of a service. docs/reference/keys.md has the limits of its fields."""
 
-    id: str
-    address: str
-    port: int
+    id: InstanceId
+    address: InstanceAddress
+    port: PortNumber
     state: Annotated[
         str,
         Meta(
@@ -149,7 +165,7 @@ class Instance(Struct, kw_only=True):
             "health checks into account."
         ),
     ]
-    note: str
+    note: Annotated[str, Meta(description="The text that explains the state.")]
     healthy: Annotated[bool, Meta(description="Whether the instance should receive requests.")]
     guarded: Annotated[
         bool,
@@ -158,13 +174,15 @@ class Instance(Struct, kw_only=True):
             "while because it may still work (self-preservation)."
         ),
     ]
-    zone: str | None
-    weight: int | None
-    version: str | None
-    tags: list[str]
-    metadata: dict[str, str]
-    ports: dict[str, Port]
-    checks: dict[str, CheckResult]
+    zone: Zone | None
+    weight: Weight | None
+    version: ProgramVersion | None
+    tags: Tags
+    metadata: Metadata
+    ports: Annotated[dict[str, Port], Meta(description="Further ports, by name.")]
+    checks: Annotated[
+        dict[str, CheckResult], Meta(description="The results of the health checks, by name.")
+    ]
     session: Annotated[
         Id | None,
         Meta(
@@ -216,10 +234,10 @@ class Instance(Struct, kw_only=True):
 class Removal(Struct, kw_only=True):
     """An instance that was removed."""
 
-    id: str
-    address: str | None
-    port: int | None
-    time: str | None
+    id: InstanceId
+    address: InstanceAddress | None
+    port: PortNumber | None
+    time: Annotated[str | None, Meta(description="The time of the removal, if it is known.")]
     cause: Annotated[
         str,
         Meta(
@@ -241,7 +259,7 @@ class Removal(Struct, kw_only=True):
 class ServiceQuery(Struct, kw_only=True):
     """Parameters for reading a service."""
 
-    service: str
+    service: ServiceName
     healthy: Annotated[
         bool,
         Meta(
@@ -296,13 +314,10 @@ class ServiceQuery(Struct, kw_only=True):
 
 
 class Overview(Struct, kw_only=True):
-    """Counts of a service's instances.
+    """Counts of a service's instances. All but `matching` ignore the filters."""
 
-    `matching` counts the instances that pass the request's filters; the other counts cover all instances.
-    """
-
-    matching: int
-    states: dict[str, int]
+    matching: Annotated[int, Meta(description="The number of instances that pass the filters.")]
+    states: StateCounts
     zones: Annotated[
         dict[str, int],
         Meta(
@@ -319,12 +334,14 @@ class Overview(Struct, kw_only=True):
 class Service(Struct, kw_only=True):
     """The instances of a service, by default in order of registration."""
 
-    revision: int
-    instances: list[Instance]
+    revision: ReadRevision
+    instances: Annotated[list[Instance], Meta(description="The instances of this page.")]
     removed: Annotated[
         list[Removal], Meta(description="The most recently removed instances, newest first.")
     ]
-    overview: Overview | UnsetType = UNSET
+    overview: Annotated[
+        Overview | UnsetType, Meta(description="The counts, if `overview` was requested.")
+    ] = UNSET
     next: HasNext | UnsetType = UNSET
 
 

@@ -16,7 +16,7 @@ from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, et
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.paging import HasNext, Limit, Next
 from coordinator.http_framework.selection import Local, Search, finds
-from coordinator.http_framework.values import Entry, Id, entry, session_of, shown
+from coordinator.http_framework.values import Entry, Id, WriteRevision, entry, session_of, shown
 from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.serving import client_sessions
@@ -51,7 +51,7 @@ class Session(Struct, kw_only=True):
     """A session, which is a lease whose keys are deleted when it ends."""
 
     id: Id
-    ttl_s: float
+    ttl_s: Annotated[float, Meta(description="How long the session lasts without a keep-alive.")]
     has_ttl: Annotated[
         bool,
         Meta(
@@ -72,7 +72,9 @@ class Session(Struct, kw_only=True):
         Annotated[str, Meta(description="The user who opened the session, if that is known.")]
         | UnsetType
     ) = UNSET
-    metadata: dict[str, str]
+    metadata: Annotated[
+        dict[str, str], Meta(description="Free-form data from the session's client.")
+    ]
     keys: Annotated[int, Meta(description="The number of keys that the session owns.")]
     first_key: (
         Annotated[
@@ -93,7 +95,12 @@ class SessionDetails(Session, kw_only=True):
     read are left out.
     """
 
-    disconnect_grace_s: float | None
+    disconnect_grace_s: Annotated[
+        float | None,
+        Meta(
+            description="How long the session outlasts a closed connection. Null means until its TTL ends."
+        ),
+    ]
     left_s: Annotated[
         float | None,
         Meta(
@@ -110,7 +117,7 @@ class SessionDetails(Session, kw_only=True):
 class Sessions(Struct, kw_only=True):
     """Sessions in ascending order of id. Users see their own sessions, and the role root sees all sessions."""
 
-    sessions: list[Session]
+    sessions: Annotated[list[Session], Meta(description="The sessions of this page.")]
     display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
@@ -148,7 +155,7 @@ class Alive(Struct, kw_only=True):
 class Closed(Struct, kw_only=True):
     """The result of closing a session."""
 
-    revision: int
+    revision: WriteRevision
     deleted: Annotated[
         int, Meta(description="The number of keys that were deleted with the session.")
     ]

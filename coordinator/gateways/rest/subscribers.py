@@ -16,7 +16,7 @@ from coordinator.access.user_subscribers import (
     UserSubscribers,
 )
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.catalog_reads import DisplayNames, display_names
+from coordinator.http_framework.catalog_reads import DisplayNames, ServiceName, display_names
 from coordinator.http_framework.endpoints import Endpoint
 
 
@@ -30,7 +30,7 @@ def using(call: HttpCall, service: str | None) -> AbstractContextManager[None]:
 class SubscribersQuery(Struct, kw_only=True):
     """Parameters for listing subscribers."""
 
-    service: str
+    service: ServiceName
     limit: Annotated[
         int, Meta(ge=1, le=ITEMS_MAX, description="The maximum number of subscribers to return.")
     ] = 1000

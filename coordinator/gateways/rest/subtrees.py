@@ -23,7 +23,14 @@ from coordinator.http_framework.many_keys import (
 )
 from coordinator.http_framework.parts import send_parts
 from coordinator.http_framework.selection import Prefix, one_key
-from coordinator.http_framework.values import Base64Key, Revision, TextKey, bytes_of
+from coordinator.http_framework.values import (
+    Base64Key,
+    ReadRevision,
+    Revision,
+    TextKey,
+    WriteRevision,
+    bytes_of,
+)
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
@@ -78,7 +85,9 @@ class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = msgspec.field(name="from", default=UNSET)
-    from_base64: str | UnsetType = UNSET
+    from_base64: Annotated[
+        str | UnsetType, Meta(description="`from` in base64, if it is not UTF-8.")
+    ] = UNSET
     target: (
         Annotated[
             str,
@@ -88,7 +97,9 @@ class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = msgspec.field(name="to", default=UNSET)
-    to_base64: str | UnsetType = UNSET
+    to_base64: Annotated[
+        str | UnsetType, Meta(description="`to` in base64, if it is not UTF-8.")
+    ] = UNSET
     move: Annotated[
         bool,
         Meta(description="Delete the source keys, so that they are renamed instead of copied."),
@@ -107,8 +118,8 @@ class Copy(Struct, kw_only=True, forbid_unknown_fields=True):
 class Copied(Struct, kw_only=True):
     """The result of a copy."""
 
-    revision: int
-    keys: int
+    revision: WriteRevision
+    keys: Annotated[int, Meta(description="The number of keys copied or renamed.")]
     left_out: (
         Annotated[
             int,
@@ -141,7 +152,7 @@ class Restore(Struct, kw_only=True, forbid_unknown_fields=True):
 class Restored(Struct, kw_only=True):
     """The result of a restore."""
 
-    revision: int
+    revision: WriteRevision
 
 
 class ExportQuery(Struct, kw_only=True):
@@ -180,7 +191,7 @@ class SummaryQuery(Struct, kw_only=True):
 class ExportSummary(Struct, kw_only=True):
     """A summary of the keys that an export, a copy or a rename would include."""
 
-    revision: int
+    revision: ReadRevision
     keys: Annotated[
         int,
         Meta(
@@ -248,9 +259,9 @@ class ImportQuery(Struct, kw_only=True):
 class Imported(Struct, kw_only=True):
     """The result of an import."""
 
-    revision: int
-    written: int
-    deleted: int
+    revision: WriteRevision
+    written: Annotated[int, Meta(description="The number of keys written.")]
+    deleted: Annotated[int, Meta(description="The number of keys deleted.")]
     left_out: (
         Annotated[
             int,

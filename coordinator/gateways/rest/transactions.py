@@ -19,6 +19,7 @@ from coordinator.http_framework.values import (
     Revision,
     TextKey,
     TextValue,
+    WriteRevision,
     bytes_of,
     entry,
     session_of,
@@ -71,7 +72,10 @@ class Keys(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    prefix_base64: str | UnsetType = UNSET
+    prefix_base64: Annotated[
+        str | UnsetType,
+        Meta(description="The prefix in base64, for a prefix that is not UTF-8 text."),
+    ] = UNSET
 
 
 class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
@@ -96,15 +100,21 @@ class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    created: Revision | UnsetType = UNSET
-    version: Revision | UnsetType = UNSET
+    created: Annotated[
+        Revision | UnsetType, Meta(description="Compares the revision that created the key.")
+    ] = UNSET
+    version: Annotated[
+        Revision | UnsetType, Meta(description="Compares the number of writes to the key.")
+    ] = UNSET
     session: (
         Annotated[
             Id, Meta(description="The id to compare with the id of the session that owns the key.")
         ]
         | UnsetType
     ) = UNSET
-    exists: bool | UnsetType = UNSET
+    exists: Annotated[bool | UnsetType, Meta(description="Compares whether the key exists.")] = (
+        UNSET
+    )
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
 
@@ -133,9 +143,9 @@ class RangeOperation(Keys, kw_only=True, forbid_unknown_fields=True):
 class Operation(Struct, kw_only=True, forbid_unknown_fields=True):
     """An operation of a transaction. Give exactly one of `put`, `delete` and `range`."""
 
-    put: PutOperation | UnsetType = UNSET
-    delete: Keys | UnsetType = UNSET
-    range: RangeOperation | UnsetType = UNSET
+    put: Annotated[PutOperation | UnsetType, Meta(description="Writes a key.")] = UNSET
+    delete: Annotated[Keys | UnsetType, Meta(description="Deletes keys.")] = UNSET
+    range: Annotated[RangeOperation | UnsetType, Meta(description="Reads keys.")] = UNSET
 
 
 class Transaction(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -144,16 +154,22 @@ class Transaction(Struct, kw_only=True, forbid_unknown_fields=True):
     The operations are applied atomically, under one revision.
     """
 
-    compare: list[Compare] = []
-    success: list[Operation] = msgspec.field(name="then", default=[])
-    failure: list[Operation] = msgspec.field(name="else", default=[])
+    compare: Annotated[list[Compare], Meta(description="The conditions.")] = []
+    success: Annotated[
+        list[Operation], Meta(description="The operations to run if all conditions hold.")
+    ] = msgspec.field(name="then", default=[])
+    failure: Annotated[list[Operation], Meta(description="The operations to run otherwise.")] = (
+        msgspec.field(name="else", default=[])
+    )
 
 
 class Result(Struct, kw_only=True):
     """The result of one operation of a transaction. It is empty for `put`."""
 
     deleted: Annotated[int, Meta(description="The number of deleted keys.")] | UnsetType = UNSET
-    entries: list[Entry] | UnsetType = UNSET
+    entries: Annotated[
+        list[Entry] | UnsetType, Meta(description="The keys that `range` has read.")
+    ] = UNSET
     count: (
         Annotated[
             int,
@@ -171,7 +187,7 @@ class Outcome(Struct, kw_only=True):
     succeeded: Annotated[
         bool, Meta(description="Whether all conditions of the transaction were true.")
     ]
-    revision: int
+    revision: WriteRevision
     results: Annotated[
         list[Result], Meta(description="The results of the operations that ran, in order.")
     ]

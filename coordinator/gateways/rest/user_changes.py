@@ -14,10 +14,11 @@ from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
 from coordinator.errors import RequestError, Status, invalid, partly_applied
 from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
-from coordinator.gateways.rest.users import etag_of_account
+from coordinator.gateways.rest.users import ApiTokenId, TokenPurpose, etag_of_account
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import IF_MATCH, Conditions
 from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import UserName
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands
 from coordinator.state.accounts import Accounts
@@ -28,13 +29,13 @@ from coordinator.state.results import Code, Failure
 class AccountName(Struct, kw_only=True, forbid_unknown_fields=True):
     """The name of a user or a role."""
 
-    name: str
+    name: Annotated[str, Meta(description="The name of the user or role.")]
 
 
 class NewUser(Struct, kw_only=True, forbid_unknown_fields=True):
     """A user to add. A new user has no roles."""
 
-    name: str
+    name: UserName
     password: Annotated[
         str | None,
         Meta(
@@ -56,15 +57,19 @@ class UserChange(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    grant_role: str | UnsetType = UNSET
-    revoke_role: str | UnsetType = UNSET
+    grant_role: Annotated[str | UnsetType, Meta(description="The role to give to the user.")] = (
+        UNSET
+    )
+    revoke_role: Annotated[str | UnsetType, Meta(description="The role to take from the user.")] = (
+        UNSET
+    )
 
 
 class RoleChange(Struct, kw_only=True, forbid_unknown_fields=True):
     """A change of a role. Give exactly one of `grant` and `revoke`."""
 
-    grant: Grant | UnsetType = UNSET
-    revoke: Grant | UnsetType = UNSET
+    grant: Annotated[Grant | UnsetType, Meta(description="The rights to add.")] = UNSET
+    revoke: Annotated[Grant | UnsetType, Meta(description="The rights to remove.")] = UNSET
 
 
 class AccountsChanged(Struct, kw_only=True):
@@ -96,14 +101,14 @@ class RoleChanged(AccountsChanged, kw_only=True):
 class NewToken(Struct, kw_only=True, forbid_unknown_fields=True):
     """An API token to create. The token acts as its user until it is revoked."""
 
-    user: str
-    description: str = ""
+    user: UserName
+    description: TokenPurpose = ""
 
 
 class CreatedToken(Struct, kw_only=True):
     """A new API token."""
 
-    id: str
+    id: ApiTokenId
     secret: Annotated[
         str,
         Meta(
@@ -115,7 +120,7 @@ class CreatedToken(Struct, kw_only=True):
 class TokenId(Struct, kw_only=True):
     """The path parameter that names an API token."""
 
-    id: str
+    id: ApiTokenId
 
 
 async def add_user(call: HttpCall, body: NewUser) -> AccountsChanged:

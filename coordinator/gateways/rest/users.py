@@ -30,6 +30,7 @@ from coordinator.http_framework.selection import (
     finds,
     select,
 )
+from coordinator.http_framework.values import UserName
 from coordinator.state import model
 from coordinator.work.steps import TimeSlicer
 
@@ -40,6 +41,8 @@ PARTS_SHOWN = 1_000
 
 RecordT = TypeVar("RecordT", model.User, model.Role)
 ItemT = TypeVar("ItemT")
+ApiTokenId = Annotated[str, Meta(description="The token's id, which is not secret.")]
+TokenPurpose = Annotated[str, Meta(description="What the token is used for.")]
 
 
 class AccountsQuery(Struct, kw_only=True):
@@ -72,17 +75,17 @@ class RolesQuery(AccountsQuery, kw_only=True):
 class TokenSummary(Struct, kw_only=True):
     """An API token, without its secret."""
 
-    id: str
-    description: str
-    created: str | None
+    id: ApiTokenId
+    description: TokenPurpose
+    created: Annotated[str | None, Meta(description="When the token was created, if known.")]
 
 
 class User(Struct, kw_only=True):
     """A user with its roles and API tokens."""
 
-    name: str
-    roles: list[str]
-    has_password: bool
+    name: UserName
+    roles: Annotated[list[str], Meta(description="The names of the user's roles.")]
+    has_password: Annotated[bool, Meta(description="Whether the user can log in with a password.")]
     tokens: Annotated[
         list[TokenSummary],
         Meta(
@@ -95,22 +98,24 @@ class User(Struct, kw_only=True):
 class Users(Struct, kw_only=True):
     """Users in ascending order of name."""
 
-    users: list[User]
+    users: Annotated[list[User], Meta(description="The users of this page.")]
     next: HasNext | UnsetType = UNSET
 
 
 class Permission(Struct, kw_only=True):
     """A permission to read or write a set of keys."""
 
-    access: AccessName
-    keys: SelectedKeys
+    access: Annotated[AccessName, Meta(description="What the permission allows.")]
+    keys: Annotated[SelectedKeys, Meta(description="The keys that it covers.")]
 
 
 class RoleDetails(Struct, kw_only=True):
     """A role with its permissions. The role root may do everything, even if it lists no permissions."""
 
-    name: str
-    permission_count: int
+    name: Annotated[str, Meta(description="The name of the role.")]
+    permission_count: Annotated[
+        int, Meta(description="The number of permissions, including those not shown.")
+    ]
     permissions: Annotated[list[Permission], Meta(description="The role's first 1000 permissions.")]
     grants: (
         Annotated[
@@ -125,7 +130,7 @@ class RoleDetails(Struct, kw_only=True):
 class Roles(Struct, kw_only=True):
     """Roles in ascending order of name."""
 
-    roles: list[RoleDetails]
+    roles: Annotated[list[RoleDetails], Meta(description="The roles of this page.")]
     display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
@@ -263,8 +268,8 @@ def _permission(permission: model.Permission) -> Permission:
 class AccessQuery(Struct, kw_only=True):
     """Parameters for checking a user's access. Without `key`, `prefix` and `service`, all keys are checked."""
 
-    user: str
-    access: AccessName
+    user: UserName
+    access: Annotated[AccessName, Meta(description="The access to check.")]
     key: Key | None = None
     prefix: Prefix | None = None
     service: Service | None = None
@@ -273,8 +278,8 @@ class AccessQuery(Struct, kw_only=True):
 class Verdict(Struct, kw_only=True):
     """The result of checking a user's access to keys."""
 
-    allowed: bool
-    reason: str
+    allowed: Annotated[bool, Meta(description="Whether the user has the access.")]
+    reason: Annotated[str, Meta(description="Why, in words.")]
 
 
 async def explain_access(call: HttpCall, query: AccessQuery) -> Verdict:

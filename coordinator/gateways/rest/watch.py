@@ -68,7 +68,7 @@ class Poll(Struct, kw_only=True):
             description="The last revision that this reply covers. To continue, set `from` to this revision plus 1."
         ),
     ]
-    events: list[Changes]
+    events: Annotated[list[Changes], Meta(description="One entry for each revision.")]
 
 
 class Watch(Struct, kw_only=True):
