@@ -452,7 +452,6 @@ def test_one_module_splits_addresses() -> None:
 IMPORTS_OF_TEST_FILES = {
     "tests/containers/test_podman.py": {"tests.containers.test_files"},
     "tests/kubernetes/test_manual.py": {"tests.containers.test_chart", "tests.test_docs"},
-    "tests/model/test_searches.py": {"tests.model.test_references"},
 }
 """The exceptions to the next test. Add none."""
 
