@@ -293,7 +293,7 @@ tests:
   - name: CoordinatorSessionsExpire
     interval: 1m
     input_series:
-      - {series: 'coordinator_sessions_expired_total{job="coordinator", instance="a"}', values: 0 5 5 5 5 5 5 5 5 45x5}
+      - {series: 'coordinator_sessions_expired_total{job="coordinator", instance="a"}', values: 0 40x7 120x5}
       - {series: 'coordinator_sessions_expired_total{job="coordinator", instance="b"}', values: 0x14}
       - {series: 'coordinator_sessions{job="coordinator", instance="a"}', values: 100x14}
       - {series: 'coordinator_sessions{job="coordinator", instance="b"}', values: 100x14}
@@ -304,7 +304,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator}
             exp_annotations:
-              summary: "40 sessions expired in 5 minutes: clients crash or can't reach the cluster"
+              summary: "80 sessions expired in 5 minutes: clients crash or can't reach the cluster"
               runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorSlowWatchers

@@ -51,7 +51,7 @@ def program(site: Site, *lines: str) -> Iterator[subprocess.Popen]:
 
 @raises("ServiceDead SessionsExpire")
 def programs_crash(site: Site) -> None:
-    sessions = "held = [client.session(ttl_s=3).__enter__() for _ in range(30)]"
+    sessions = "held = [client.session(ttl_s=3).__enter__() for _ in range(100)]"
     with program(site, sessions, f"up = client.register('shop', '{HOST}', 1, ttl_s=3).__enter__()"):
         assert not site.doctor("services")
     site.expect("SessionsExpire")

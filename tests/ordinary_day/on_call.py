@@ -34,6 +34,8 @@ WARNINGS = {
     "certificates": (RENEWAL,),
 }
 """The triggers during which a check of `doctor` may fail. While a member is stopped, it has to say so."""
+BRIEFLY_DOWN = ("service reports has no", "service shop has no")
+"""All instances of these services are critical for a few seconds, as at their start. That must not fire an alert."""
 REAL = ("service printer ", "service workers ", "/queues/shop.backlog/", "/services/shop/")
 """Events really take all instances of these services away for a long time, and fill the quotas of these prefixes."""
 
@@ -45,8 +47,9 @@ async def read_alerts(day: Day, prometheus: Prometheus) -> None:
             summary = alert["annotations"]["summary"]
             judge.note(f"{name} is {alert['state']}: {summary}")
             ends = judge.deadline(judge.last(*PENDING.get(name, ())), 3 * INTERVAL_S)
+            brief = judge.clock.now <= ends or any(each in summary for each in BRIEFLY_DOWN)
             judge.require(
-                (alert["state"] == "pending" and judge.clock.now <= ends)
+                (alert["state"] == "pending" and brief)
                 or (name in OVERLOAD and judge.last(STARVATION) > 0)
                 or any(each in summary for each in REAL),
                 f"the alert {name} is {alert['state']}",

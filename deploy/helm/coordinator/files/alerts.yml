@@ -204,10 +204,11 @@ groups:
           summary: "{{ $labels.instance }} can't use its changed certificate files: `coordctl doctor` says why"
           runbook: docs/operate/monitoring.md#alerts-on-machines
 
+      # Single crashes are ordinary, and each can leave several sessions.
       - alert: CoordinatorSessionsExpire
         expr: >-
           sum by (job) (increase(coordinator_sessions_expired_total[5m]))
-          > 10 + 0.2 * max by (job) (coordinator_sessions)
+          > 50 + 0.2 * max by (job) (coordinator_sessions)
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} sessions expired in 5 minutes: clients crash or can't reach the cluster"
