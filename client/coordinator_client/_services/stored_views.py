@@ -9,7 +9,6 @@ write wins.
 from __future__ import annotations
 
 import contextlib
-import glob
 import json
 import os
 import stat
@@ -173,7 +172,7 @@ def load(path: Path, service: str, prefixes: Sequence[str] = ()) -> StoredView |
 
 def _tidy(path: Path) -> None:
     """Removes temporary files of programs that were killed while they wrote."""
-    for left in path.parent.glob(f".{glob.escape(path.name)}.*{private.SUFFIX}"):
+    for left in private.drafts_of(path):
         with contextlib.suppress(OSError):
             if time.time() - left.stat().st_mtime > LEFT_AFTER_S:
                 left.unlink()

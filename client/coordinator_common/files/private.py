@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import glob
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -50,6 +51,11 @@ def replacing(path: Path, *, mode: int = OWNER_ONLY, durable: bool = True) -> It
         with contextlib.suppress(OSError):
             draft.unlink()
         raise
+
+
+def drafts_of(path: Path) -> Iterator[Path]:
+    """Yields the temporary files of a path, which are being written, or which a killed process has left behind."""
+    return path.parent.glob(f".{glob.escape(path.name)}.*{SUFFIX}")
 
 
 def put_in_place(file: BinaryIO, path: Path, *, durable: bool = True) -> None:

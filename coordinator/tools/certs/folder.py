@@ -165,6 +165,8 @@ def read_file(file: Path) -> bytes:
 def write_file(file: Path, content: bytes, mode: int = 0o644) -> None:
     """Replaces a file atomically. Raises ConfigError."""
     try:
+        for left in private.drafts_of(file):  # It may hold a key.
+            left.unlink(missing_ok=True)
         with private.replacing(file, mode=mode) as draft:
             draft.write(content)
             _keep_owner(Path(draft.name), file)

@@ -55,3 +55,10 @@ def test_a_failing_disk_is_an_error_but_a_file_system_without_syncs_of_folders_i
     private.sync_folder(tmp_path)
     with pytest.raises(OSError, match="no sync"):
         private.sync_folder(tmp_path)
+
+
+def test_the_draft_of_a_key_does_not_outlast_the_next_write(tmp_path):
+    for name in ".ca.key.0badcafe.new", ".ca.pem.0badcafe.new":
+        (tmp_path / name).touch()
+    write_file(tmp_path / "ca.key", b"key", 0o600)
+    assert sorted(os.listdir(tmp_path)) == [".ca.pem.0badcafe.new", "ca.key"]
