@@ -13,7 +13,7 @@ from coordinator.consensus.interface import Move, Promote
 from coordinator.errors import RequestError, Status
 from coordinator.state import commands as c
 from coordinator.state.model import Access, Permission
-from tests.support.waiting import idle, soon
+from tests.support.waiting import idle, soon, until
 
 
 def keys(prefix):
@@ -171,3 +171,43 @@ async def test_an_old_format_does_not_revive_a_revoked_token(gated, old_format, 
         with pytest.raises(RequestError, match="token does not exist"):
             await replacements.make(old_format, c.ReplaceToken("ann", token))
         assert gated.node.state.accounts.token(token.id) is None, moment
+
+
+async def test_a_password_above_the_limit_is_refused(gated):
+    with pytest.raises(RequestError, match="size of the password"):
+        gated.access.logins.check_size("x" * 100_000)
+
+
+async def test_deleting_a_missing_quota_fails_and_is_not_audited(gated):
+    with pytest.raises(RequestError, match="there is no such quota"):
+        await gated.access.node_of("root").quotas.delete(b"/a/", "", soon())
+    assert not await gated.audited(kind="change")
+
+
+async def test_a_listing_needs_the_right_to_some_of_its_keys(gated):
+    ann = gated.access.node_of("ann")
+    assert ann.require_some(Access.READ, keys(b"/a/part")) == (keys(b"/a/part"),)
+    with denied():
+        ann.require_some(Access.READ, keys(b"/b"))
+
+
+async def test_a_lookup_is_audited_only_if_it_hides_existing_keys(gated):
+    await gated.put(b"/a/key")
+    await gated.put(b"/b/key")
+    for prefix in (b"/a", b"/b", b"/c"):
+        gated.access.node_of("ann").note_if_hidden(keys(prefix))
+    assert [each.key for each in await gated.audited(kind="denied")] == [b"/b/"]
+
+
+async def test_the_catalog_tells_nothing_about_a_hidden_service(gated):
+    ann, bob = (gated.access.catalog_of(gated.access.node_of(name)) for name in ("ann", "bob"))
+    before = bob.last_change()
+    await gated.put(b"/services/web/instances/one", b'{"address": "127.0.0.1", "port": 80}')
+    await until(lambda: ann.endpoints("web"))
+    assert (bob.endpoints("web"), bob.nodes()) == ((), [])
+    assert bob.last_change() == before < ann.last_change()
+    for catalog in (ann, bob):
+        catalog.note_if_hidden("web", bytes([127, 0, 0, 1]))
+    assert [each.user for each in await gated.audited(kind="denied")] == ["bob"]
+    with denied():
+        ann.require_operator("web")

@@ -12,6 +12,7 @@ from coordinator.consensus import staging
 from coordinator.consensus.codec import TimeoutNow
 from coordinator.consensus.folder import MemberFolder
 from coordinator.consensus.interface import Remove, Role
+from coordinator.consensus.journal import Journal
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import HEADER, TRAILER, Description, SnapshotStore
 from coordinator.errors import (
@@ -149,3 +150,32 @@ def test_a_rewritten_snapshot_does_not_hide_damage_of_the_original():
     disk.flip(snapshot.name, snapshot.size - 1)
     with pytest.raises(DamageError):
         list(store.rewritten(snapshot, iter))
+
+
+async def test_a_leader_without_connected_followers_cannot_hand_over(leader):
+    for member in leader.others:
+        leader.disconnect(member)
+    assert not await leader.engine.transfer_leadership(None, 600)
+    assert leader.engine.propose(b"more") is not None
+
+
+async def test_a_follower_confirms_no_leadership(tmp_path):
+    async with Stage(tmp_path) as stage:
+        assert stage.engine.replica.reads.add_confirmation().result() is None
+
+
+async def test_a_journal_file_that_cannot_be_removed_stops_the_member(leader):
+    object.__setattr__(leader.settings, "retained_entries", 2)
+    with patch.object(
+        Journal, "remove_segments", side_effect=OSError(errno.EIO, "Input/output error")
+    ):
+        leader.engine.replica.journal._segment_size_bytes = 100
+        for _ in range(10):
+            leader.engine.propose(bytes(200))
+            await leader.settle()
+        for member in leader.others:
+            leader.acknowledge(member, leader.engine.status.last_index)
+        await leader.settle()
+        await leader.engine.compact_now()
+        await leader.until(lambda: leader.failures)
+    assert "can't remove an old journal file" in str(leader.failures[0])

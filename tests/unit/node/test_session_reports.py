@@ -44,3 +44,19 @@ async def test_a_session_is_overdue_from_a_missed_keep_alive_until_the_next(bus)
     assert overdue(7).ttl_ms == 9_000
     await bus.nodes[1].keep_alive([7], soon())
     assert overdue(7) is None
+
+
+async def test_a_keep_alive_that_does_not_reach_the_leader_is_sent_again(bus, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(bus, "send", lambda origin, member, payload: True)
+        renewals = asyncio.ensure_future(bus.nodes[1].keep_alive([7], soon(8)))
+        await asyncio.sleep(0.2)
+        assert not renewals.done()
+    assert [each.ttl_ms for each in await renewals] == [9_000]
+
+
+async def test_a_session_is_overdue_as_soon_as_its_stream_breaks(bus):
+    await bus.nodes[0].propose(SessionOpen(8, 9_000, disconnect_grace_ms=2_000), soon())
+    bus.nodes[1].connection_lost({8: 1})
+    await asyncio.sleep(0.2)
+    assert bus.nodes[0]._sessions._expirer._deadlines.overdue(8) is not None
