@@ -50,7 +50,7 @@ def show_members() -> None:
     if printer.as_json:
         printer.json({"members": [output.member_json(one) for one in found]})
     else:
-        printer.table(MEMBER_COLUMNS, map(member_row, found))
+        printer.table(MEMBER_COLUMNS, map(member_row, found), output.ADDRESS_WIDTH_MAX)
 
 
 def member_row(one: Member) -> tuple[object, ...]:

@@ -61,7 +61,8 @@ def status(digest: bool) -> None:
         # New columns come last, because scripts select columns by position.
         columns = [*STATUS_COLUMNS, *["digest"] * digest, "version", "format"]
         columns += ["expires"] * any(each.certificate_expiry for each in statuses)
-        printer.table(columns, (answer_row(each)[: len(columns)] for each in found.answers))
+        rows = (answer_row(each)[: len(columns)] for each in found.answers)
+        printer.table(columns, rows, output.ADDRESS_WIDTH_MAX)
         held = any(each.format_held for each in statuses)
         for each in findings:
             if each.check in STATUS_CHECKS and (

@@ -41,6 +41,8 @@ CELL_LENGTH_MAX = 200
 """Tables show at most this many characters of a value."""
 PADDED_WIDTH_MAX = 48
 """A cell that is wider than this shifts only its own row, and does not widen the column."""
+ADDRESS_WIDTH_MAX = 259
+"""The width of the longest host name with a port. Tables of members use it in place of PADDED_WIDTH_MAX."""
 GAP = "  "
 Json = dict[str, Any]
 
@@ -98,7 +100,12 @@ class Printer:
         else:
             self.line(text)
 
-    def table(self, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    def table(
+        self,
+        columns: Sequence[str],
+        rows: Iterable[Sequence[object]],
+        width_max: int = PADDED_WIDTH_MAX,
+    ) -> None:
         """Prints a header and one line per row. Prints the first rows of a long table before it reads the others."""
         remaining = iter(rows)
         header = [column.upper() for column in columns]
@@ -111,7 +118,7 @@ class Printer:
             ]
             for row in shown:
                 for i, cell in enumerate(row):
-                    if widths[i] < (width := cell_len(cell)) <= PADDED_WIDTH_MAX:
+                    if widths[i] < (width := cell_len(cell)) <= width_max:
                         widths[i] = width
             if not header_printed:
                 self.line(_padded(header, widths), style="bold")
