@@ -75,6 +75,11 @@ spec:
   replicas: 3
   # Start all pods at once. Otherwise the second pod would wait for the first, which can't be ready without a majority.
   podManagementPolicy: Parallel
+  # An update waits after each pod, until its old address has expired from DNS caches.
+  minReadySeconds: 30
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {partition: 0}
   selector:
     matchLabels: {app.kubernetes.io/name: coordinator}
   template:
@@ -82,11 +87,12 @@ spec:
       labels:
         app.kubernetes.io/name: coordinator
       annotations:
-        checksum/settings: a1b1e78746ef2065efcc7b6c6932576a62b0e4a7b47a9e298877b18c450515e7
+        checksum/pod: c84bcef21b664b77aed029172f6b97229e76b98f1f9cfa9f686fcfcba1795655
     spec:
       automountServiceAccountToken: false
       # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 75
       securityContext:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
@@ -140,25 +146,36 @@ spec:
             - {name: client, containerPort: 2379, protocol: TCP}
             - {name: peer, containerPort: 2380}
             - {name: monitoring, containerPort: 2381}
+          # A stopping node serves for 5 s, until the Service has dropped it. It also stays while DNS caches may have the
+          # old address of another pod, because evictions ignore minReadySeconds, as do updates before Kubernetes 1.34.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - python3
+                  - -c
+                  - |
+                    import json, subprocess, time
+                    status = subprocess.run(["coordctl", "--timeout=2", "status", "-o", "json"], capture_output=True)
+                    members = [] if status.returncode else json.loads(status.stdout)["members"]
+                    time.sleep(max([5] + [30 - each.get("uptime_s", 0) for each in members]))
           # A node with much data takes a while to recover.
           startupProbe:
             httpGet: {path: /livez, port: monitoring}
-            periodSeconds: 2
-            failureThreshold: 300
+            periodSeconds: 1
+            failureThreshold: 600
           # Liveness does not depend on the other nodes, because a restart would not bring back a majority.
           livenessProbe:
             httpGet: {path: /livez, port: monitoring}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # This probe has no delay, because TTLs run as soon as there is a leader, and clients must then get through.
           readinessProbe:
             httpGet: {path: /readyz, port: monitoring}
-            # This delay pauses a rolling update until the pod's old address has expired from DNS caches (30 s by
-            # default). minReadySeconds can't be used: before Kubernetes 1.34, it has no effect with Parallel.
-            initialDelaySeconds: 30
-            periodSeconds: 2
+            periodSeconds: 1
             timeoutSeconds: 2
-            failureThreshold: 3
+            failureThreshold: 6
           resources:
             limits:
               memory: 2Gi
@@ -180,11 +197,15 @@ spec:
           # The mode is 0440: root owns the files, and fsGroup may read them.
           secret: {secretName: coordinator-certificates, defaultMode: 288}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 5Gi}}
-    - metadata: {name: backups}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: backups}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}

@@ -39,6 +39,8 @@ def array(items: Schema) -> Schema:
 OBJECT, STRING = {"type": "object"}, {"type": "string"}
 STRINGS_BY_NAME = {"type": "object", "additionalProperties": STRING}
 DNS_NAME = "[a-z0-9]([-a-z0-9.]*[a-z0-9])?"
+DNS_LABEL = text("[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+USER = closed({"grants": array(STRING), "namespaces": array(DNS_LABEL)})
 BYTES = text(r"[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i)?") | {"type": ["string", "integer"]}
 AMOUNTS = {"type": "object", "properties": {"memory": BYTES}}
 SPREAD = {"enum": ["DoNotSchedule", "ScheduleAnyway"]}
@@ -55,25 +57,30 @@ BY_KEY: dict[str, Schema] = {
     "dnsCacheSeconds": {"type": "integer", "minimum": 0, "maximum": 3600},
     "existingSecretLayout": {"enum": ["perNode", "shared"]},
     "extraHosts": array(text(rf"(\*\.)?{DNS_NAME}|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*")),
+    # Other charts share these values, so they may have any form.
+    "global": OBJECT,
+    "hosts": array(text(rf"(\*\.)?{DNS_NAME}")),
     "imagePullSecrets": array(closed({"name": STRING}, "name")),
     "issuerRef": closed(dict.fromkeys(("name", "kind", "group"), STRING)),
     "openshift": {"enum": ["auto", True, False]},
     "port": {"type": "integer", "minimum": 1024, "maximum": 65535},
     "pullPolicy": {"enum": ["", "Always", "IfNotPresent", "Never"]},
-    "replicaCount": {"enum": [3, 5]},
+    "replicaCount": {"enum": [1, 3, 5]},
     # Only the registry's host may have a colon, because the tag and the digest are values of their own.
     "repository": text("([^/@]+/)?[^:@]*"),
     "resources": closed({"requests": AMOUNTS, "limits": AMOUNTS}),
     "size": BYTES,
     "tag": {"type": ["string", "integer"]},
     "type": {"enum": ["ClusterIP", "NodePort", "LoadBalancer"]},
+    "updateStrategy": closed({"type": {"enum": ["RollingUpdate", "OnDelete"]}}),
+    "users": OBJECT | {"propertyNames": DNS_LABEL, "additionalProperties": USER},
 }
 """These schemas apply wherever their key occurs. All other values must have the type of their default."""
 
 
 def of_default(value: object) -> Schema:
     if isinstance(value, dict):
-        return closed({key: BY_KEY.get(key) or of_default(value[key]) for key in value}, *value)
+        return closed({key: BY_KEY.get(key) or of_default(value[key]) for key in value})
     return array(OBJECT) if isinstance(value, list) else {"type": TYPES[type(value)]}
 
 
@@ -101,14 +108,32 @@ def of_settings() -> Schema:
     return closed(tables.pop("") | {name: closed(table) for name, table in tables.items()})
 
 
+def nullable(schema: Schema) -> Schema:
+    """Returns a schema that also allows null, at any depth outside of lists."""
+    result = schema.copy()
+    if "enum" in schema:
+        result["enum"] = [*schema["enum"], None]
+    else:
+        kinds = schema["type"]
+        result["type"] = [*([kinds] if isinstance(kinds, str) else kinds), "null"]
+    if "properties" in schema:
+        result["properties"] = {key: nullable(each) for key, each in schema["properties"].items()}
+    if schema.get("additionalProperties"):
+        result["additionalProperties"] = nullable(schema["additionalProperties"])
+    return result
+
+
+def cleared(value: object, key: str = "") -> object:
+    """Returns what a null makes of a default: an empty value or, if it can't be empty, the default itself."""
+    if key in ("settings", "resources", "podSecurityContext", "containerSecurityContext"):
+        return {}
+    if isinstance(value, dict):
+        return {name: cleared(each, name) for name, each in value.items()}
+    return type(value)() if isinstance(value, list | bool) else value
+
+
 def of_values(defaults: dict[str, Any]) -> Schema:
     schema = of_default(defaults)
-    limits = AMOUNTS | {"required": ["memory"]}
-    schema["properties"] |= {
-        "settings": of_settings(),
-        "resources": closed({"requests": AMOUNTS, "limits": limits}, "limits"),
-        # A chart that depends on this one passes these two values.
-        "global": OBJECT,
-        "enabled": {"type": "boolean"},
-    }
-    return {"$schema": "http://json-schema.org/draft-07/schema#", **schema}
+    # A chart that depends on this one passes `enabled`.
+    schema["properties"] |= {"settings": of_settings(), "enabled": {"type": "boolean"}}
+    return {"$schema": "http://json-schema.org/draft-07/schema#", **nullable(schema)}

@@ -31,6 +31,7 @@ EXAMPLES = (
     "examples/node/*.js",
     "deploy/*.*",
     "deploy/Containerfile",
+    "deploy/helm/*.yaml",
     "deploy/helm/*/values.yaml",
 )
 DESIGNS = (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 
 import yaml
@@ -20,8 +21,10 @@ def helm(*words, values):
 
 
 def by_name(text):
+    """Leaves out the checksum at the end of the Job's name."""
     documents = filter(None, yaml.safe_load_all(text))
-    return {f"{each['kind']}/{each['metadata']['name']}": each for each in documents}
+    named = {f"{each['kind']}/{each['metadata']['name']}": each for each in documents}
+    return {re.sub(r"(?<=-prepare)-\w+$", "", name): each for name, each in named.items()}
 
 
 def render(release="coordinator", *options, **values):

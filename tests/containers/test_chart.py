@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.ci
 MIB = 2**20
 ON = {"enabled": True}
 NODES, JOB = "StatefulSet/coordinator", "Job/coordinator-prepare"
-AGENTS = "DaemonSet/coordinator-agent"
+AGENTS, USERS = "DaemonSet/coordinator-agent", "Deployment/coordinator-users"
 PLACEMENT = {
     "imagePullSecrets": [{"name": "pull"}],
     "nodeSelector": {"fast": "true"},
@@ -37,6 +38,8 @@ EVERYTHING = {
     "service": {"type": "LoadBalancer", "annotations": {"internal": "true"}},
     "storage": {"data": {"storageClass": "ssd"}, "backups": {"storageClass": "-"}},
     "tls": {"certManager": ON, "extraHosts": ["192.0.2.1", "outer.example"]},
+    "ingress": ON | {"hosts": ["dashboard.example"], "className": "nginx"},
+    "users": {"shop": {"grants": ["--app shop"]}},
     "extraEnv": [{"name": "TZ", "value": "UTC"}],
     "extraVolumes": [{"name": "more", "emptyDir": {}}],
     "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
@@ -66,7 +69,11 @@ def test_the_manifests_can_be_applied_over_those_of_0_5_0():
     assert old.keys() == new.keys()
     assert not any("namespace" in each["metadata"] for each in new.values())
     assert old["ConfigMap/coordinator"] == new["ConfigMap/coordinator"]
-    assert old[NODES]["spec"] | {"template": None} == new[NODES]["spec"] | {"template": None}
+    # Kubernetes adds these two fields to a claim template that lacks them.
+    for claim in old[NODES]["spec"]["volumeClaimTemplates"]:
+        claim |= {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+    mutable = dict.fromkeys(("template", "minReadySeconds", "updateStrategy"))
+    assert old[NODES]["spec"] | mutable == new[NODES]["spec"] | mutable
     assert pod(old)["volumes"] == pod(new)["volumes"]
     before, after = (pod(each)["containers"][0]["env"] for each in (old, new))
     assert [each for each in after if each in before] == before
@@ -104,6 +111,12 @@ def test_the_quota_follows_from_the_memory(memory, quota):
         ({"gateways": {"redis": ON | {"port": 2380}}}, "already the port for peers"),
         ({"tls": {"existingSecret": "mine", "certManager": ON}}, "only one"),
         ({"tls": {"existingSecret": "mine", "extraHosts": ["a"]}}, "can't add hosts"),
+        ({"ingress": ON}, "needs ingress.hosts"),
+        ({"users": {"root": {}}}, "users.root is refused"),
+        ({"users": {"coordinator-4": {}}}, "is refused"),
+        ({"users": {"coordinator-ingress": {}}}, "is refused"),
+        ({"users": {"A/b": {}}}, "A/b"),
+        ({"users": {"shop": {"grant": []}}}, "grant"),
         ({"agent": ON}, "needs gateways.consul"),
         ({"fullnameOverride": "a.b"}, "must begin with a letter"),
     ],
@@ -151,11 +164,72 @@ def test_releases_share_no_object_and_select_only_their_own_nodes(everything):
 
 
 def test_placement_and_storage(everything):
-    for owner in (NODES, JOB):
+    for owner in (NODES, JOB, USERS):
         assert PLACEMENT.items() <= pod(everything, owner).items()
     assert pod(everything, AGENTS)["imagePullSecrets"] == PLACEMENT["imagePullSecrets"]
     claims = everything[NODES]["spec"]["volumeClaimTemplates"]
     assert [each["spec"]["storageClassName"] for each in claims] == ["ssd", ""]
+
+
+@pytest.mark.parametrize("depth", [1, 2, 3])
+def test_a_null_clears_any_value(depth):
+    def nulls(value, levels):
+        if levels and isinstance(value, dict):
+            return {key: nulls(each, levels - 1) for key, each in value.items()}
+        return None
+
+    values = nulls(yaml.safe_load((manifests.CHART / "values.yaml").read_text()), depth)
+    values["image"] = (values["image"] or {}) | {"repository": "image"}
+    objects = render(**values | {"resources": {"requests": None}})
+    assert not re.search("<nil>|<no value>|%!", str(objects))
+    assert objects[NODES]["spec"]["replicas"] == 3
+    assert "runAsUser" not in pod(objects)["securityContext"]
+    assert "COORDINATOR_LOG_FORMAT" not in objects["ConfigMap/coordinator"]["data"]
+    assert pod(objects)["containers"][0]["resources"] == {"limits": {"memory": "2Gi"}}
+
+
+def test_a_null_removes_an_entry_that_the_defaults_lack():
+    assert (
+        render(users={"shop": None}, podLabels={"a": None}, settings={"log_level": None})
+        == render()
+    )
+
+
+@pytest.mark.parametrize(
+    ("repository", "image"),
+    [("team/node", "mirror.example/team/node:1"), ("own:5000/node", "own:5000/node:1")],
+)
+def test_global_values_apply_to_all_pods(repository, image):
+    shared = {
+        "imageRegistry": "mirror.example",
+        "imagePullSecrets": ["a", {"name": "pull"}],
+        "other": 1,
+    }
+    objects = render(**EVERYTHING, **{"global": shared}, image={"repository": repository, "tag": 1})
+    for owner in (NODES, JOB, USERS, AGENTS):
+        assert pod(objects, owner)["containers"][0]["image"] == image
+        assert pod(objects, owner)["imagePullSecrets"] == [{"name": "pull"}, {"name": "a"}]
+
+
+def test_name_override():
+    assert "StatefulSet/prod-registry" in render("prod", nameOverride="registry")
+
+
+def test_a_job_with_other_values_has_another_name(everything):
+    assert render(**EVERYTHING) == everything
+    assert render()[JOB]["metadata"]["name"] != everything[JOB]["metadata"]["name"]
+
+
+def test_another_namespace_grants_access_to_nothing_but_its_own_secret():
+    values = {"users": {"shop": {"namespaces": ["other"]}, "bank": {}}}
+    objects = list(
+        filter(None, yaml.safe_load_all(helm("template", "coordinator", values=values).stdout))
+    )
+    assert not any(each["kind"].startswith("Cluster") for each in objects)
+    there = {each["kind"]: each for each in objects if each["metadata"]["namespace"] == "other"}
+    assert there.keys() == {"Secret", "Role", "RoleBinding"}
+    (rule,) = there["Role"]["rules"]
+    assert (rule["verbs"], rule["resourceNames"]) == (["get", "update"], ["coordinator-user-shop"])
 
 
 def test_openshift_chooses_the_ids():

@@ -1,4 +1,4 @@
-"""The chart's Job and nodes as local processes, with a stand-in for the API server of Kubernetes."""
+"""The chart's programs and nodes as local processes, with a stand-in for the API server of Kubernetes."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.tools.certs.authority import Authority, Use, create_authority
+from coordinator.tools.certs.authority import Authority, Use, create_authority, describe, now
+from coordinator_client import PermissionDenied, Tls, connect
 from tests.containers.chart import pod, render
+from tests.faults import releases
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
@@ -26,11 +28,14 @@ pytestmark = [pytest.mark.ci, pytest.mark.timeout(300)]
 
 PATH = {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 ADMIN, NODES = "secrets/coordinator-admin", "secrets/coordinator-certificates"
-RECORD = "configmaps/coordinator-members"
+RECORD, SET = "configmaps/coordinator-members", "statefulsets/coordinator"
+BOUND = {"spec": {"volumeName": "volume"}}
+CERT_MANAGER = {"certManager": {"enabled": True}}
+CHANGE = {"settings": {"log_level": "debug"}}
 
 
 class Api(BaseHTTPRequestHandler):
-    """Stores objects, as far as the Job's Role allows it."""
+    """Stores objects, as far as the program's Role allows it."""
 
     def answer(self):
         kind, _, name = self.path.partition("/namespaces/space/")[2].partition("/")
@@ -43,7 +48,7 @@ class Api(BaseHTTPRequestHandler):
         )
         if verb != "get":
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            name = body["metadata"]["name"]
+            name = name or body["metadata"]["name"]
             self.server.stored[f"{kind}/{name}"] = body
         found = self.server.stored.get(f"{kind}/{name}")
         self.send_response((200 if found else 404) if allowed else 403)
@@ -58,6 +63,7 @@ class Release:
 
     def __init__(self, api, folder, stack):
         self.api, self.stored, self.folder, self.stack = api, api.stored, folder, stack
+        self.env = PATH.copy()
         self.ports = [
             dict(zip((2379, 2380, 2381, 8500, 8600), find_free_ports(5), strict=True))
             for _ in range(3)
@@ -66,14 +72,52 @@ class Release:
     def prepare(self, **values):
         """Runs the Job, and returns its error message, which is empty if it succeeds."""
         self.objects = render(**values)
-        self.api.rules = self.objects["Role/coordinator-prepare"]["rules"]
-        (job,) = pod(self.objects, "Job/coordinator-prepare")["containers"]
-        here = {"account_folder": str(self.folder), "endpoint": f"localhost:{self.ports[0][2379]}"}
+        return self._run("Job/coordinator-prepare", "Role/coordinator-prepare", patience_s=0)
+
+    def set_up_users(self, **values):
+        """Runs the Job, and then two rounds of the Deployment for users."""
+        assert not self.prepare(**values)
+        self.stored["deployments/coordinator-users"] = {"spec": {}}
+        for each in self.objects.values():
+            if each["kind"] == "Secret":
+                self.stored.setdefault(f"secrets/{each['metadata']['name']}", each)
+        assert not self._run("Deployment/coordinator-users", "Role/coordinator-users.space")
+
+    def apply(self, states, **values):
+        """Stores a StatefulSet with its claims and pods. Each pod is `R`eady, `d`own or `p`ending."""
+        self.stored[SET] = render(replicaCount=len(states), **values)["StatefulSet/coordinator"]
+        for number, state in enumerate(states):
+            conditions = [{"type": "Ready", "status": str(state == "R")}]
+            status = {"phase": "Pending" if state == "p" else "Running", "conditions": conditions}
+            self.stored[f"pods/coordinator-{number}"] = self.stored[SET]["spec"]["template"] | {
+                "status": status
+            }
+            self.stored[f"persistentvolumeclaims/data-coordinator-{number}"] = BOUND
+
+    def file(self, secret, name):
+        return base64.b64decode(self.stored[secret]["data"][name])
+
+    def write(self, secret, name, content):
+        empty = {"metadata": {"name": secret.partition("/")[2]}, "data": {}}
+        self.stored.setdefault(secret, empty)["data"][name] = base64.b64encode(content).decode()
+
+    def authority(self):
+        return Authority(self.file(ADMIN, "ca.pem"), self.file(ADMIN, "ca.key"))
+
+    def _run(self, owner, role, **here):
+        self.api.rules = self.objects[role]["rules"]
+        (job,) = pod(self.objects, owner)["containers"]
+        command = [
+            word.replace("while true", "for once in 1").replace("sleep 300", ":")
+            for word in job["command"]
+        ]
+        here |= {"account_folder": str(self.folder), "endpoint": f"localhost:{self.ports[0][2379]}"}
         port = str(self.api.server_port)
         done = subprocess.run(
-            [*job["command"], json.dumps(json.loads(*job["args"]) | here)],
+            [*command, json.dumps(json.loads(*job["args"]) | here)],
             cwd=tempfile.mkdtemp(dir=self.folder),
-            env=PATH | {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port},
+            env=self.env
+            | {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port},
             capture_output=True,
             text=True,
         )
@@ -91,7 +135,7 @@ class Release:
         root = self.folder / name
         self.mount(NODES, root / "etc/coordinator")
         (root / "var/backups/coordinator").mkdir(parents=True)
-        self.stored[f"persistentvolumeclaims/data-{name}"] = {"spec": {}}
+        self.stored[f"persistentvolumeclaims/data-{name}"] = BOUND
         env = self.objects["ConfigMap/coordinator"]["data"].copy()
         env |= {"COORDINATOR_NAME": name, "NAMESPACE": "space"}
         for each in pod(self.objects)["containers"][0]["env"]:
@@ -158,7 +202,7 @@ def test_an_installation_serves_and_keeps_its_certificates_and_members(release, 
 def test_old_volumes_keep_their_number_of_nodes(release):
     tls = {"certManager": {"enabled": True}}
     release.stored[RECORD] = {"data": {"nodes": "5", "rejoin": "true"}}
-    release.stored[claim := "persistentvolumeclaims/data-coordinator-4"] = {"spec": {}}
+    release.stored[claim := "persistentvolumeclaims/data-coordinator-4"] = BOUND
     assert not release.prepare(tls=tls, replicaCount=5)
     assert "a cluster of 5 nodes, and it can't be asked" in release.prepare(tls=tls)
     del release.stored[claim]
@@ -177,8 +221,151 @@ def test_settings_that_a_node_would_refuse_change_nothing(release):
     assert not release.prepare(tls=tls, gateways=gateways, ipv6=True, replicaCount=5)
 
 
-def test_a_missing_secret_is_not_replaced_under_running_nodes(release):
-    release.stored["statefulsets/coordinator"] = {"spec": {}}
+def test_extra_variables_can_make_the_settings_valid(release):
+    variable = {"name": "COORDINATOR_LIMITS_REQUEST_SIZE_BYTES_MAX", "value": str(2 << 20)}
+    assert not release.prepare(
+        settings={"limits": {"request_size_bytes_max": 10 << 20}}, extraEnv=[variable]
+    )
+
+
+def test_a_missing_secret_is_refused_only_under_running_nodes(release):
+    mine = {"existingSecret": "mine"}
+    release.apply("RRR")
     assert "would not trust a new authority" in release.prepare()
-    assert "mine must exist and contain ca.pem" in release.prepare(tls={"existingSecret": "mine"})
-    assert len(release.stored) == 1
+    assert "mine must exist and contain ca.pem" in release.prepare(tls=mine)
+    assert not {ADMIN, NODES, RECORD} & release.stored.keys()
+    # After `kubectl apply`, the pods wait for their certificates.
+    release.apply("ppp")
+    assert not release.prepare()
+    assert NODES in release.stored and release.stored[RECORD]["data"] == {"nodes": "3"}
+
+
+@pytest.mark.full
+def test_the_release_may_bring_or_repair_its_own_secret(release):
+    mine = {"existingSecret": "mine"}
+    assert not release.prepare(tls=mine)
+    release.write("secrets/mine", "tls.crt", b"another layout")
+    assert "existingSecretLayout" in release.prepare(tls=mine)
+    for states in ("ddd", "RRR"):
+        release.apply(states, tls=mine)
+        assert not release.prepare(tls=mine)
+
+
+@pytest.mark.full
+def test_claims_without_a_record_or_without_data_block_no_installation(release):
+    claims = [f"persistentvolumeclaims/data-coordinator-{number}" for number in range(3)]
+    release.stored.update(dict.fromkeys(claims, BOUND))
+    assert "an unknown number" in release.prepare(tls=CERT_MANAGER, replicaCount=1)
+    assert not release.prepare(tls=CERT_MANAGER)
+    release.stored.update({claim: {"spec": {}} for claim in claims})
+    assert not release.prepare(tls=CERT_MANAGER, replicaCount=1)
+
+
+@pytest.mark.parametrize("states", ["dRR", "RpRdR"])
+def test_an_update_that_would_cost_the_majority_is_refused(release, states):
+    release.apply(states, tls=CERT_MANAGER)
+    assert "would restart the majority" in release.prepare(
+        tls=CERT_MANAGER, replicaCount=len(states), **CHANGE
+    )
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("states", "before", "after"),
+    [
+        *((states, {}, CHANGE) for states in ("RRR", "RRd", "ddR", "ddd", "dRRRR", "R", "d")),
+        ("dRR", {}, {"service": {"type": "NodePort"}}),
+        ("dRR", {}, CHANGE | {"updateStrategy": {"type": "OnDelete"}}),
+        ("dRR", {}, {"paused": True}),
+        ("pRR", {"paused": True}, {}),
+    ],
+)
+def test_updates_that_cost_no_majority_pass(release, states, before, after):
+    release.apply(states, tls=CERT_MANAGER, **before)
+    assert not release.prepare(tls=CERT_MANAGER, replicaCount=len(states), **after)
+
+
+@pytest.mark.full
+def test_an_upgrade_renews_only_what_is_due_and_only_with_the_right_authority(release):
+    due, other = "node-coordinator-0.pem", "node-coordinator-1.pem"
+    assert not release.prepare()
+    authority, kept = release.authority(), release.file(NODES, other)
+    hosts = (*describe(release.file(NODES, due)).hosts, "by-hand.example")
+    release.write(NODES, due, authority.issue(Use.NODE, "coordinator-0", hosts, 119).certificate)
+    release.write(ADMIN, "user-root.pem", authority.issue(Use.USER, "root", (), 0).certificate)
+    assert not release.prepare()
+    for file in (release.file(NODES, due), release.file(ADMIN, "user-root.pem")):
+        assert (describe(file).expires - now()).days == 364 and authority.serial_number_of(file)
+    assert describe(release.file(NODES, due)).hosts == hosts and release.file(NODES, other) == kept
+
+    assert not release.prepare(tls={"extraHosts": ["outer.example"]})
+    assert "outer.example" in describe(kept := release.file(NODES, other)).hosts
+    foreign = create_authority(999)
+    release.write(ADMIN, "ca.pem", foreign.certificate)
+    release.write(ADMIN, "ca.key", foreign.key)
+    assert not release.prepare() and release.file(NODES, other) == kept
+    del release.stored[ADMIN]
+    assert "coordinator-admin must exist" in release.prepare(users={"shop": {}})
+
+
+def test_a_wrong_grant_changes_nothing(release):
+    assert "users.shop.grants has '--ap shop'" in release.prepare(
+        users={"shop": {"grants": ["--ap shop"]}}
+    )
+    assert not release.stored
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("image", ["current", releases.V0_6_0])
+def test_users_have_exactly_their_declared_rights_and_keep_their_data(release, tmp_path, image):
+    def client(secret, *files):
+        folder = Path(tempfile.mkdtemp(dir=tmp_path)) / "files"
+        release.mount(secret, folder)
+        tls = Tls(*(str(folder / name) for name in files))
+        return release.stack.enter_context(
+            connect([f"localhost:{release.ports[0][2379]}"], tls=tls, timeout_s=60)
+        )
+
+    def declare(**grants):
+        release.set_up_users(
+            replicaCount=1, users={user: {"grants": grants[user]} for user in grants}
+        )
+
+    if image != "current":
+        source = releases.unpack(image, tmp_path / "old") or pytest.skip("there is no history")
+        release.env |= releases.environment(source)
+    assert not release.prepare(replicaCount=1)
+    release.start(0)
+    root = client(ADMIN, "ca.pem", "user-root.pem", "user-root.key")
+    root.add_role("by-hand")
+    declare(shop=["--app shop", "read '/a $(b)'", "write '/a $(b)'"], bank=["--discover-all"])
+    secret = "secrets/coordinator-user-shop"
+    shop, issued = client(secret, "ca.crt", "tls.crt", "tls.key"), release.file(secret, "tls.crt")
+    root.grant_role("shop", "by-hand")
+    for key in ("/shop/a", "/a $(b)"):
+        assert shop.put(key, "1") and shop.get(key)
+
+    declare(shop=["read /shop/ --prefix"])
+    assert len(root.get_role("chart:shop").permissions) == 1 and not root.get_user("bank").roles
+    assert shop.get("/shop/a") and release.file(secret, "tls.crt") == issued
+    with pytest.raises(PermissionDenied):
+        shop.put("/shop/a", "2")
+
+    before = root.auth_status().revision
+    release.write(secret, "tls.crt", release.authority().issue(Use.USER, "shop", (), 9).certificate)
+    declare(shop=["read /shop/ --prefix"])
+    assert (describe(release.file(secret, "tls.crt")).expires - now()).days == 364
+    assert root.auth_status().revision == before
+
+    # These are the Secrets that cert-manager would fill.
+    release.write("secrets/coordinator-tls", "ca.crt", release.file(ADMIN, "ca.pem"))
+    for name, user in (("root", "root"), ("issued-shop", "shop")):
+        made = release.authority().issue(Use.USER, user, (), 9)
+        release.write(f"secrets/coordinator-{name}", "tls.crt", made.certificate)
+        release.write(f"secrets/coordinator-{name}", "tls.key", made.key)
+    release.set_up_users(replicaCount=1, tls=CERT_MANAGER, users={"shop": {}})
+    assert release.objects["Certificate/coordinator-issued-shop"]["spec"]["commonName"] == "shop"
+    assert release.file(secret, "tls.key") == made.key
+
+    assert not release.prepare(replicaCount=1)
+    assert root.get_user("shop").roles == ("by-hand",) and root.get("/shop/a")

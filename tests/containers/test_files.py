@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
+import sys
 import tomllib
 
 import pytest
@@ -37,9 +39,23 @@ def test_the_settings_are_valid_and_hold_the_format(everywhere):
     assert settings.hold_format and settings.client_address == f"{everywhere}:2379"
 
 
-def test_an_update_waits_for_dns_caches_without_min_ready_seconds():
+@pytest.mark.parametrize(
+    ("code", "other", "wait_s"),
+    [(0, {"uptime_s": 99}, 5), (0, {"uptime_s": 8}, 22), (0, {}, 30), (4, {}, 5)],
+)
+def test_a_stopping_pod_waits_for_the_service_and_for_dns_caches(code, other, wait_s, tmp_path):
     (container,) = manifest("StatefulSet")["spec"]["template"]["spec"]["containers"]
-    assert container["readinessProbe"]["initialDelaySeconds"] >= 30
+    assert "initialDelaySeconds" not in container["readinessProbe"] | container["startupProbe"]
+    status = json.dumps({"members": [{"uptime_s": 99}, other]})
+    (tmp_path / "coordctl").write_text(f"#!/bin/sh\necho '{status}'; exit {code}")
+    (tmp_path / "coordctl").chmod(0o700)
+    program = container["lifecycle"]["preStop"]["exec"]["command"][-1].replace(
+        "time.sleep", "print"
+    )
+    assert (
+        int(subprocess.check_output([sys.executable, "-c", program], env={"PATH": tmp_path}))
+        == wait_s
+    )
 
 
 def test_the_agents_fit_the_nodes_of_the_manual():

@@ -19,9 +19,18 @@ from tests.support.waiting import wait_until
 BLOCK_S = 900
 NODES = "-l app.kubernetes.io/name=coordinator"
 NAMESPACE = re.compile(
-    r"(?:(?<=-n )|(?<=namespace )|(?<=\.))(coordinator|shop)(?=\s|$|\.svc|\{|:2379)"
+    r"(?:(?<=-n )|(?<=namespace )|(?<=\.)|(?<=namespaces: \[))(coordinator|shop)(?=\s|\]|$|\.svc|\{|:2379)"
 )
 """Finds the manual's two namespaces in commands and in host names."""
+OUTAGE = ("write", "https", "lock", "instance")
+"""All that client.py can report as failed."""
+ADD_CANARY = """
+coordctl --timeout 60 role add canary
+coordctl --timeout 60 role grant canary --app canary
+coordctl --timeout 60 user add canary --no-password
+coordctl --timeout 60 user grant canary canary
+coordinator certs user certs canary
+"""
 
 
 def with_image(manifests, image=IMAGE):
@@ -118,7 +127,7 @@ class Administrator:
         assert process.returncode == 0
 
     @contextmanager
-    def client(self, work, *, outage=False):
+    def client(self, work, *may_fail):
         """Keeps client.py running throughout the block.
 
         Yields a set that, after the block, contains the keys that the client wrote or the instances that it reached.
@@ -134,19 +143,28 @@ class Administrator:
             wait_for_success()
             yield results
             wait_for_success()
-        assert outage or not [line for line in lines() if line.startswith("failed")]
+        failures = [line for line in lines() if line.startswith("failed")]
+        assert not [line for line in failures if line.split()[1] not in may_fail]
         results.update(line.split()[1] for line in lines() if line.startswith("ok"))
 
     @contextmanager
-    def writing(self, *, outage=False):
-        """Checks that the block loses no acknowledged write. Only during an outage may writes fail."""
-        with self.client("write", outage=outage) as keys:
+    def holding(self, *may_fail):
+        """Checks that an application which uses the Service notices nothing of the block, except for `may_fail`."""
+        if not (self.folder / "certs/user-canary.pem").exists():
+            self.run(ADD_CANARY)
+        with self.client("hold", *may_fail):
+            yield
+
+    @contextmanager
+    def writing(self, *may_fail):
+        """Does the checks of `holding`, and also checks that the block loses no acknowledged write."""
+        with self.holding(*may_fail), self.client("write", *may_fail) as keys:
             yield
         self.written |= keys
         stored = self.stored()
         assert not self.written - stored
         # A write that has failed may still have been applied.
-        assert outage or stored == self.written
+        assert "write" in may_fail or stored == self.written
         self.written = stored
 
     @contextmanager

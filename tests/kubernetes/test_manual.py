@@ -12,7 +12,8 @@ import pytest
 from scripts.environment import ROOT
 from tests.containers.engine import output
 from tests.containers.test_chart import EVERYTHING
-from tests.kubernetes.administrator import NODES, Administrator, with_image
+from tests.faults.releases import V0_6_0
+from tests.kubernetes.administrator import NODES, OUTAGE, Administrator, with_image
 from tests.parts import history
 from tests.support.doc_blocks import read_blocks, script_of
 from tests.test_docs import BLOCKS
@@ -23,24 +24,35 @@ MANUAL = ROOT / "docs/operate/kubernetes.md"
 GUIDE = ROOT / "docs/guides/kubernetes.md"
 (
     INSTALL,
+    APPLY,
     FETCH_FILES,
     CONNECT,
+    USERS,
     ADD_APPLICATION,
+    INSTALL_EXAMPLE,
+    INGRESS,
     UPGRADE,
+    REPAIR,
+    ENLARGE,
     RENEW,
     REPLACE,
     MOVE,
     GROW,
     SHRINK,
     FETCH_BACKUP,
+    PAUSE,
     RESTORE,
+    RESUME,
     COMPARE,
     SALVAGE,
     UNINSTALL,
     DELETE_DATA,
     INSTALL_PLAIN,
     UPGRADE_PLAIN,
-) = (block.text for block in read_blocks(MANUAL))
+    PAUSE_AND_RESUME_PLAIN,
+) = (
+    script_of([block]) if block.language == "yaml" else block.text for block in read_blocks(MANUAL)
+)
 CHANGE = "helm upgrade coordinator deploy/helm/coordinator -n coordinator --reset-then-reuse-values --wait"
 RESTRICT = """
 kubectl create namespace coordinator
@@ -48,6 +60,8 @@ kubectl label namespace coordinator pod-security.kubernetes.io/{enforce,warn}=re
 """
 BEFORE_THE_CHART = "43735105"
 """A commit of 0.5.0, whose manifests were not yet generated from the chart."""
+CERTIFICATES = "get secrets coordinator-admin coordinator-certificates -o jsonpath={..data}"
+JOB_LOG = f"logs {NODES}-prepare"
 PODS = [f"coordinator-{n}" for n in range(3)]
 FALSE_WARNING = ".*does not listen at its stored address.*"
 AT_ONCE = 6
@@ -79,6 +93,8 @@ def check_names(admin):
         f"for host in {hosts}; do coordctl --timeout 60 --endpoints $host:2379 member list; done"
     )
     admin.kubectl(f"exec {PODS[0]} -- bash -ec '{script}'")
+    header, *rows = admin.kubectl(f"exec {PODS[0]} -- coordctl --timeout 60 status").splitlines()
+    assert all(row[header.index("ROLE") :].startswith(("leader", "follower")) for row in rows[:3])
 
 
 def check_health(admin):
@@ -116,8 +132,7 @@ def installation_and_upgrade(admin):
     admin.run(RESTRICT)
     printed = install(admin)
     assert "leader" in printed and "get secret coordinator-admin" in printed
-    secrets = "get secrets coordinator-admin coordinator-certificates -o jsonpath={..data}"
-    certificates = admin.kubectl(secrets)
+    certificates = admin.kubectl(CERTIFICATES)
     with admin.writing():
         check_security(admin)
         check_names(admin)
@@ -129,10 +144,10 @@ def installation_and_upgrade(admin):
         admin.wait_for_voters(3)
         check_health(admin)
     assert not re.findall(FALSE_WARNING, admin.logs())
-    with admin.writing(outage=True):
+    with admin.writing(*OUTAGE):
         admin.run(UNINSTALL)
         admin.run(INSTALL)
-    assert admin.kubectl(secrets) == certificates
+    assert admin.kubectl(CERTIFICATES) == certificates
     admin.run(UNINSTALL + DELETE_DATA)
     assert not admin.ids("pvc,secrets")
 
@@ -148,6 +163,8 @@ def renewal_and_replacement(admin):
         for block in (REPLACE, DELETE_DATA, lacking + MOVE, lacking + SHRINK):
             assert admin.paste(block).returncode
             assert admin.ids("pods,pvc,secrets") == objects
+    # A removed member stops while the Service still has its pod.
+    with admin.writing("https"):
         before = admin.members()
         admin.run(MOVE)
         assert new_members(admin, before) == {PODS[2]}
@@ -158,7 +175,7 @@ def growing_and_shrinking(admin):
     def check_refusal(command, count):
         pods = admin.ids(f"pods {NODES}")
         assert admin.paste(command).returncode
-        assert f"replicaCount={count} is refused" in admin.kubectl("logs job/coordinator-prepare")
+        assert f"replicaCount={count} is refused" in admin.kubectl(JOB_LOG)
         assert admin.ids(f"pods {NODES}") == pods
 
     install(admin)
@@ -170,6 +187,8 @@ def growing_and_shrinking(admin):
         rollback = "helm -n coordinator rollback coordinator --wait"
         check_refusal(f"{rollback} 1", 3)
         admin.run(f"{rollback} 3")
+    # A removed member stops while the Service still has its pod.
+    with admin.writing("https"):
         admin.run(SHRINK)
         admin.wait_for_voters(3)
         assert len(admin.ids("pvc")) == 6
@@ -181,18 +200,17 @@ def restore_and_recovery(admin):
         admin.wait(f"{FETCH_BACKUP}\ncoordinator inspect backup.snapshot")
     admin.run("coordctl snapshot save later.snapshot; mv later.snapshot backup.snapshot")
     admin.coordctl("put /written/after-the-backup ''")
-    admin.run(RESTORE)
+    admin.run(PAUSE)
+    admin.run(RESTORE + RESUME)
     assert admin.stored() == admin.written
 
     # No backup has these writes, so they must come from the journals.
-    with admin.writing(outage=True):
+    with admin.writing(*OUTAGE):
+        admin.run(PAUSE)
         # The pods may still have backups from before the restore, which the plan leaves out.
         paths = re.findall(r"^copy +(\S+):", admin.run(COMPARE), re.M)
         admin.run(SALVAGE.replace("copies/*/*", shlex.join(paths)))
-        admin.run(RESTORE)
-    # Helm must still be able to change the StatefulSet that kubectl has paused and resumed.
-    with admin.writing(), admin.rolling():
-        admin.run(UPGRADE)
+        admin.run(RESTORE + RESUME)
 
 
 def plain_manifests(admin):
@@ -204,16 +222,19 @@ def plain_manifests(admin):
         check_security(admin)
         check_names(admin)
         replace(admin)
+        # Before 1.34, Kubernetes ignores this field, so the pods themselves must pace the update.
+        admin.kubectl("patch statefulset coordinator -p 'spec: {minReadySeconds: 0}'")
         with admin.rolling():
             admin.kubectl("rollout restart statefulset coordinator")
             admin.kubectl("rollout status statefulset coordinator")
         check_health(admin)
     admin.run("coordctl snapshot save backup.snapshot")
     admin.coordctl("put /written/after-the-backup ''")
-    # With the label of another release, the block deletes no pod, so the nodes are still running.
-    refused = admin.paste(RESTORE.replace(NODES, f"{NODES}-other"))
+    refused = admin.paste(RESTORE)
     assert refused.returncode and "is not paused" in refused.stderr
-    admin.run(RESTORE)
+    pause, resume = PAUSE_AND_RESUME_PLAIN.splitlines()
+    admin.run(re.sub("helm .*=true", pause, PAUSE))
+    admin.run(RESTORE + re.sub("helm .*=false", resume, RESUME))
     assert admin.stored() == admin.written
 
 
@@ -237,7 +258,11 @@ def dry_run_at_the_level_restricted(admin):
 
 def existing_secret_and_rollback(admin):
     admin.run(INSTALL_PLAIN.partition("kubectl -n coordinator apply")[0])
-    admin.run(with_values(INSTALL, "tls.existingSecret=coordinator-certificates"))
+    # The release itself brings the Secret, as a parent chart would.
+    secret = json.loads(admin.kubectl("get secret coordinator-certificates -o json"))
+    own = {"extraObjects": [secret | {"metadata": {"name": "mine"}}]}
+    (admin.folder / "values").write_text(json.dumps(own | {"tls": {"existingSecret": "mine"}}))
+    admin.run(INSTALL.replace("--wait", "--wait -f values"))
     admin.wait(CONNECT)
     with admin.writing():
         # The update stops at the first pod, whose node refuses this setting.
@@ -248,18 +273,139 @@ def existing_secret_and_rollback(admin):
         admin.wait_for_voters(3)
 
 
-def manifests_of_0_5_0(admin):
-    if not history.git("cat-file", "-t", BEFORE_THE_CHART):
+def check_out(admin, commit):
+    """Returns a folder with the source of a commit, and the name of its image."""
+    if not history.git("cat-file", "-t", commit):
         pytest.skip("the history of this repository is not available")
-    old, image = admin.folder / "old", "registry.example/coordinator:old"
-    output(["git", "archive", "--prefix=old/", f"--output={old}.tar", BEFORE_THE_CHART], cwd=ROOT)
+    old, image = admin.folder / "old", f"registry.example/coordinator:at-{commit}"
+    output(["git", "archive", "--prefix=old/", f"--output={old}.tar", commit], cwd=ROOT)
     admin.run("tar -xf old.tar")
     admin.kubernetes.load_image(old, image)
+    return old, image
+
+
+def chart_of_0_6_0(admin):
+    _, image = check_out(admin, V0_6_0)
+    tag = image.partition(":")[2]
+    admin.run(f"sed -i '/^appVersion/s/ .*/ {tag}/' old/deploy/helm/coordinator/Chart.yaml")
+    values = ("storage.data.storageClass=local", "commonLabels.team=a")
+    admin.run(with_values(INSTALL, *values).replace("deploy/", "old/deploy/") + FETCH_FILES)
+    admin.wait(CONNECT)
+    kept = admin.kubectl(CERTIFICATES), admin.ids("pvc,statefulsets")
+    # The old pods stop before the Service has dropped them.
+    with admin.writing("https"), admin.rolling():
+        admin.run(f"{CHANGE} --timeout 15m")
+    assert image not in admin.kubectl("get pods -o jsonpath={..spec..image}")
+    with admin.writing(), admin.rolling():
+        admin.run(UPGRADE)
+    assert (admin.kubectl(CERTIFICATES), admin.ids("pvc,statefulsets")) == kept
+    with admin.writing():
+        pods = admin.ids(f"pods {NODES}")
+        assert "Forbidden" in admin.paste(f"{CHANGE} --set storage.data.size=20Gi").stderr
+        admin.run(ENLARGE)
+        sizes = admin.kubectl("get pvc,statefulsets -o jsonpath={..requests.storage}")
+        assert sorted(sizes.split()) == ["10Gi"] * 4 + ["20Gi"] * 4
+        assert admin.ids(f"pods {NODES}") == pods
+
+
+def manifests_from_git(admin):
+    render = "helm template coordinator deploy/helm/coordinator -n coordinator --set users.shop.grants={--app=shop}"
+    render += " --set image.repository=registry.example/coordinator"
+
+    def sync(paused):
+        admin.run(f"{render} --set paused={paused} | kubectl apply -f -")
+        admin.kubectl("rollout status statefulset coordinator")
+        admin.kubectl("rollout status deployment coordinator-users")
+        admin.kubectl("wait --for=condition=Complete jobs --all --timeout=3m")
+
+    admin.run(RESTRICT)
+    sync("false")
+    admin.run(f"{render} | kubectl diff -f -\n{FETCH_FILES}")
+    admin.wait(CONNECT)
+    # The holder of a lock gives it up if the restart takes longer than its TTL.
+    with admin.writing("https", "lock"):
+        stop = "kubectl -n coordinator exec coordinator-$n -- sh -c 'kill 1'"
+        admin.run(f"for n in 0 1 2; do {stop} & done; wait")
+        restarts = f"get pods {NODES} -o jsonpath={{..restartCount}}"
+        admin.until(lambda: admin.kubectl(restarts) == "1 1 1")
+        admin.wait_for_voters(3)
+    with admin.writing("https", "lock", "write"):
+        admin.kubectl(f"delete pods {NODES} --wait=false")
+        admin.wait_for_voters(3)
+    admin.run("coordctl snapshot save backup.snapshot")
+    admin.coordctl("put /written/after-the-backup ''")
+    sync("true")
+    sync("true")
+    admin.run(RESTORE)
+    sync("false")
+    assert admin.stored() == admin.written
+    admin.run(APPLY)
+    assert "chart:shop" not in admin.coordctl("role list")["roles"]
+
+
+def update_while_a_pod_is_down(admin):
+    install(admin)
+    with admin.writing("https"):
+        admin.kubectl(f"set image pod/{PODS[0]} coordinator=registry.example/pause:1")
+        admin.kubectl(f"wait --for=condition=Ready=false pod/{PODS[0]} --timeout=3m")
+    with admin.writing():
+        pods = admin.ids(f"pods {NODES}")
+        assert "would restart the majority" in admin.paste(UPGRADE).stderr
+        admin.run(f"{CHANGE.removesuffix('--wait')} --set service.annotations.restarts=nothing")
+        assert admin.ids(f"pods {NODES}") == pods
+        admin.run(REPAIR)
+        assert (
+            admin.kubectl(f"get pods {NODES} -o jsonpath={{..spec..limits.memory}}")
+            == "3Gi 3Gi 3Gi"
+        )
+
+
+def one_values_file(admin):
+    admin.run("sed -i 's/namespaces: .*/namespaces: [shop]/' deploy/helm/example-values.yaml")
+    assert " passing" in admin.run(INSTALL_EXAMPLE)
+    assert admin.run("kubectl -n shop get pods -o jsonpath={..restartCount}") == "0"
+    inside = "kubectl -n shop exec deployment/shop -- coordctl --timeout 60"
+    admin.run(f"{inside} put /shop/kept 1\n{FETCH_FILES}{CONNECT}")
+    assert "permission denied" in admin.paste(f"{inside} put /other 1").stderr
+    with admin.writing():
+        admin.run(GROW.replace("3 4", "1 2").replace("=5", "=3"))
+        admin.wait_for_voters(3)
+        admin.run(f"{CHANGE} --set users.shop=null,extraObjects=null")
+    assert admin.coordctl("user get shop")["roles"] == []
+    assert admin.coordctl("get /shop/ --prefix")["kvs"]
+
+
+def ingress_and_optional_certificates(admin):
+    install(admin, "replicaCount=1")
+    admin.run(
+        "echo secret-of-ann | coordctl user add ann --password-file -; coordctl user grant ann root"
+    )
+
+    def status(options, path="api/v1/services"):
+        curl = "curl -s -o /dev/null -w '%{http_code}' --cacert certs/ca.pem -H 'Host: dashboard.example'"
+        return admin.paste(
+            f"{curl} {options} https://coordinator.coordinator.svc:2379/{path}"
+        ).stdout
+
+    login, controller = "-u ann:secret-of-ann", "--cert ingress/tls.crt --key ingress/tls.key"
+    with admin.writing():
+        admin.run(INGRESS + FETCH_FILES.replace("-admin", "-ingress").replace("certs", "ingress"))
+        assert status(f"-L {controller}", "") == status(f"{controller} {login}") == "200"
+        assert status(controller, "api/v1/users") == "403" and status(login) == "000"
+    with admin.writing("https", "lock"):
+        admin.run(f"{CHANGE} --set settings.tls_client_cert_optional=true")
+    assert [status(each) for each in (login, "", "-u ann:wrong")] == ["200", "401", "401"]
+    check_security(admin)
+
+
+def manifests_of_0_5_0(admin):
+    old, image = check_out(admin, BEFORE_THE_CHART)
     admin.use_manifests((old / "deploy/kubernetes.yaml").read_text(), image)
     admin.run(read_blocks(old / "docs/operate/containers.md")[0].text)
     admin.wait(CONNECT)
     admin.use_manifests((ROOT / "deploy/kubernetes.yaml").read_text())
-    with admin.writing():
+    # The old pods stop before the Service has dropped them.
+    with admin.writing("https"):
         with admin.rolling():
             admin.run(UPGRADE_PLAIN)
         assert image not in admin.kubectl("get pods -o jsonpath={..spec..image}")
@@ -278,13 +424,13 @@ def application(admin):
         admin.wait("test $(kubectl -n shop get pods -o name | wc -l) = 2")
 
     install(admin)
-    assert admin.run(ADD_APPLICATION + program + deployment + start).count(" passing") == 2
+    assert admin.run(USERS + ADD_APPLICATION + program + deployment + start).count(" passing") == 2
     # A pod is ready only while its instance is healthy.
     pod = admin.coordctl("services shop")["instances"][0]["id"]
     for option, ready in (("", False), ("--off", True)):
         admin.coordctl(f"maintenance shop {pod} {option}")
         admin.run(f"kubectl -n shop wait --for=condition=Ready={ready} pod/{pod} --timeout=2m")
-    with admin.client("call") as instances:
+    with admin.holding(), admin.client("call") as instances:
         for block in (roll, patch + switch, roll):
             update(block)
     assert len(instances) == 8
@@ -293,7 +439,7 @@ def application(admin):
 def agent_and_gateways(admin):
     install(admin, "gateways.consul.enabled=true", "gateways.dns.enabled=true")
     namespace = admin.namespace.replace("coordinator", "agent")
-    admin.run(f"""
+    admin.run("""
         coordctl role add agent
         coordctl role grant agent --machine node
         coordctl user add agent --no-password
@@ -301,9 +447,10 @@ def agent_and_gateways(admin):
         coordinator certs user certs agent
         install -D -o 10001 certs/ca.pem /etc/coordinator/agent/ca.pem
         for kind in pem key; do install -m 600 -o 10001 certs/user-agent.$kind /etc/coordinator/agent/agent.$kind; done
-        {CHANGE} --set agent.enabled=true,agent.namespace={namespace}
-        kubectl -n {namespace} rollout status daemonset coordinator-agent --timeout=5m
     """)
+    with admin.holding():
+        admin.run(f"{CHANGE} --set agent.enabled=true,agent.namespace={namespace}")
+        admin.run(f"kubectl -n {namespace} rollout status daemonset coordinator-agent --timeout=5m")
     tls = "--cacert certs/ca.pem --cert certs/user-root.pem --key certs/user-root.key"
     health = admin.run(
         f"curl -fsS {tls} https://coordinator.coordinator.svc:8500/v1/health/node/node"
@@ -327,11 +474,13 @@ with connect(timeout_s=60) as client:
         print(number)
 """
     install(admin, "resources.limits.memory=512Mi")
-    count = int(admin.run(f"python -c {shlex.quote(program)}"))
-    assert (
-        count and admin.run("coordctl get /large/ --prefix --keys-only").count("/large/") == count
-    )
-    admin.run("coordctl --timeout 60 snapshot save full.snapshot")
+    with admin.holding():
+        count = int(admin.run(f"python -c {shlex.quote(program)}"))
+        assert (
+            count
+            and admin.run("coordctl get /large/ --prefix --keys-only").count("/large/") == count
+        )
+        admin.run("coordctl --timeout 60 snapshot save full.snapshot")
     admin.wait_for_voters(3)
     assert admin.kubectl(f"get pods {NODES} -o jsonpath={{..restartCount}}") == "0 0 0"
 
@@ -340,18 +489,24 @@ def memory_limit_below_the_quota(admin):
     admin.run("sed -i 's/memory: 2Gi/memory: 256Mi/' deploy/kubernetes.yaml")
     admin.run(INSTALL_PLAIN)
     admin.wait(CONNECT)
-    assert "memory" in {each["check"] for each in admin.coordctl("doctor || true")["findings"]}
+    with admin.holding():
+        assert "memory" in {each["check"] for each in admin.coordctl("doctor || true")["findings"]}
     assert all("may use only 256" in admin.logs(pod) for pod in PODS)
 
 
 SCENARIOS = (
+    chart_of_0_6_0,
     growing_and_shrinking,
+    manifests_from_git,
+    update_while_a_pod_is_down,
     restore_and_recovery,
     installation_and_upgrade,
     manifests_of_0_5_0,
     renewal_and_replacement,
     plain_manifests,
     application,
+    one_values_file,
+    ingress_and_optional_certificates,
     existing_secret_and_rollback,
     agent_and_gateways,
     smallest_memory_limit_of_the_chart,

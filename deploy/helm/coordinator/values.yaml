@@ -1,4 +1,5 @@
 # docs/operate/kubernetes.md explains how to install and operate the cluster.
+# A null clears a value. A value that can't be empty, such as a port, then has its default.
 
 image:
   # This value is required. Build the image from deploy/Containerfile, and push it to your registry.
@@ -9,14 +10,32 @@ image:
   pullPolicy: ""
 # Each entry has the form {name: SECRET}.
 imagePullSecrets: []
+global:
+  # This is put before an image.repository that names no registry.
+  imageRegistry: ""
+  # These are added to imagePullSecrets. An entry may also be just a name.
+  imagePullSecrets: []
 
-# Objects are named after the release, with "-coordinator" appended unless the release name contains "coordinator". This
-# value overrides that name. Don't change it after the installation, because a new name creates a new cluster.
+# Objects are named after the release, with "-coordinator" appended unless the release name contains "coordinator".
+# nameOverride replaces that word, and fullnameOverride the whole name. Don't change them after the installation, because
+# a new name creates a new cluster.
+nameOverride: ""
 fullnameOverride: ""
 commonLabels: {}
 
-# A cluster has 3 or 5 nodes. To change the number later, follow "Grow or shrink" in the manual.
+# A cluster has 3 or 5 nodes, or 1 for development. To change the number later, follow "Grow or shrink" in the manual.
 replicaCount: 3
+# Paused pods keep their volumes, but run no nodes. See "Restore a backup" in the manual.
+paused: false
+# With OnDelete, an update replaces only the pods that you delete. See "Repair a pod" in the manual.
+updateStrategy: {type: RollingUpdate}
+
+# Each user gets the Secret NAME-user-USER, with ca.crt, tls.crt and tls.key. A grant has the arguments of
+# `coordctl role grant`. The Secret is in each of `namespaces`, or else in the release's namespace. For example:
+#   shop: {grants: [--app shop, read /shared/ --prefix], namespaces: [shop]}
+users: {}
+# These objects, such as an application, are installed with the release. Their strings may contain templates.
+extraObjects: []
 
 # The data quota is derived from the memory limit, which must be at least 512Mi. Kubernetes also uses the limit as the
 # memory request. Set no CPU limit, because a throttled leader misses heartbeats.
@@ -24,8 +43,8 @@ resources:
   requests: {cpu: 500m}
   limits: {memory: 2Gi}
 
-# Kubernetes refuses to change the storage values after the installation. An empty storageClass selects the default
-# class, and "-" selects volumes that have no class.
+# To change a size later, follow "Enlarge a volume" in the manual. The class can't be changed. An empty storageClass
+# selects the default class, and "-" selects volumes that have no class.
 storage:
   data: {size: 5Gi, storageClass: ""}
   backups: {size: 10Gi, storageClass: ""}
@@ -53,7 +72,7 @@ tls:
     duration: 2160h
 
 clusterDomain: cluster.local
-# A new pod stays unready for this many seconds, so that its old address can expire from the DNS caches of Kubernetes.
+# After a pod has started, no other node stops for this many seconds, so that its old address can expire from DNS caches.
 dnsCacheSeconds: 30
 # If this is true, the nodes listen at [::] instead of 0.0.0.0.
 ipv6: false
@@ -63,6 +82,14 @@ service:
   type: ClusterIP
   annotations: {}
   loadBalancerSourceRanges: []
+
+# This publishes the dashboard and the HTTP API. `hosts` has host names, and `tls` the form of an Ingress's `tls`.
+ingress:
+  enabled: false
+  className: ""
+  hosts: []
+  tls: []
+  annotations: {}
 
 # The APIs of etcd and Eureka are always served on the client port. All gateways but DNS use that port's TLS settings.
 gateways:
@@ -111,6 +138,7 @@ containerSecurityContext:
   capabilities: {drop: [ALL]}
 
 # This Job runs before each installation, upgrade and rollback. It must reach the API server of Kubernetes.
+# These values also apply to the pod that sets up `users`.
 prepareJob:
   podLabels: {}
   podAnnotations: {}

@@ -4,6 +4,7 @@ metadata:
   name: local
   annotations: {storageclass.kubernetes.io/is-default-class: "true"}
 provisioner: kubernetes.io/no-provisioner
+allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
 ---
 # Lowers the requests of all pods, so that several unchanged installations fit on a small machine. Limits stay as they are.

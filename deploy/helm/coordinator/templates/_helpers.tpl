@@ -1,5 +1,6 @@
 {{- define "coordinator.name" -}}
-{{- $ofRelease := ternary .Release.Name (print .Release.Name "-coordinator") (contains "coordinator" .Release.Name) -}}
+{{- $chart := .Values.nameOverride | default "coordinator" -}}
+{{- $ofRelease := ternary .Release.Name (print .Release.Name "-" $chart) (contains $chart .Release.Name) -}}
 {{- $name := .Values.fullnameOverride | default $ofRelease -}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,48}[a-z0-9])?$" $name) -}}
 {{- fail (printf "The name %q must begin with a letter, and have at most 50 lowercase letters, digits and hyphens. Set fullnameOverride." $name) -}}
@@ -32,11 +33,22 @@ metadata:
 {{- define "coordinator.image" -}}
 {{- $image := .Values.image -}}
 {{- $repository := required "Set image.repository to your image, which deploy/Containerfile builds." $image.repository -}}
+{{- if and .Values.global.imageRegistry (not (regexMatch "^(localhost|[^/]*[.:][^/]*)/" $repository)) -}}
+{{- $repository = print (trimSuffix "/" .Values.global.imageRegistry) "/" $repository -}}
+{{- end -}}
 {{- $tag := include "coordinator.text" $image.tag | default .Chart.AppVersion -}}
 image: {{ print $repository (empty $image.digest | ternary (print ":" $tag) (print "@" $image.digest)) | toYaml }}
 {{- with $image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end -}}
+{{- end -}}
+
+{{- define "coordinator.pullSecrets" -}}
+{{- $all := list -}}
+{{- range concat .Values.imagePullSecrets .Values.global.imagePullSecrets -}}
+{{- $all = append $all (kindIs "string" . | ternary (dict "name" .) .) -}}
+{{- end -}}
+{{- include "coordinator.podFields" (dict "imagePullSecrets" (uniq $all)) -}}
 {{- end -}}
 
 {{- define "coordinator.podSecurityContext" -}}

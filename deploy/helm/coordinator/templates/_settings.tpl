@@ -12,7 +12,7 @@ twice the state. The default is at most an eighth of the memory, which leaves ro
 */}}
 {{- define "coordinator.quota" -}}
 {{- $mib := 1048576 -}}
-{{- $limit := include "coordinator.text" .Values.resources.limits.memory -}}
+{{- $limit := (.Values.resources.limits).memory | required "Set resources.limits.memory, from which the quota is derived." | include "coordinator.text" -}}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" $mib "Gi" (mul 1024 $mib) "Ti" (mul $mib $mib) -}}
 {{- $number := regexFind "^[0-9.]+" $limit -}}
 {{- $memory := mulf $number (get $units (trimPrefix $number $limit)) | int64 -}}

@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- define "coordinator.agentSettings" -}}
 {{- $name := include "coordinator.name" . -}}
 # These names are in the nodes' certificates. The word before .svc is their namespace.
@@ -54,7 +55,7 @@ spec:
       enableServiceLinks: false
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      {{- include "coordinator.podFields" (pick .Values "imagePullSecrets") }}
+      {{- include "coordinator.pullSecrets" . }}
       {{- include "coordinator.podFields" (pick .Values.agent "nodeSelector" "tolerations") }}
       securityContext:
         seccompProfile: {type: RuntimeDefault}

@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- if .Values.tls.certManager.enabled }}
 {{- $name := include "coordinator.name" . }}
 {{- $issuer := .Values.tls.certManager.issuerRef | default (dict "name" (print $name "-ca")) }}
@@ -23,17 +24,21 @@ spec:
   duration: {{ .Values.tls.certManager.duration }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {{ toJson $issuer }}
+{{- $clients := dict "-root" "root" }}
+{{- range (include "coordinator.plan" . | fromYaml).credentials }}{{ $_ := set $clients (print "-issued-" .name) .name }}{{ end }}
+{{- range $suffix, $client := $clients }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
-{{ include "coordinator.metadata" (dict "root" . "suffix" "-root") }}
+{{ include "coordinator.metadata" (dict "root" $ "suffix" $suffix) }}
 spec:
-  secretName: {{ $name }}-root
-  commonName: root
+  secretName: {{ $name }}{{ $suffix }}
+  commonName: {{ quote $client }}
   usages: [digital signature, client auth]
-  duration: {{ .Values.tls.certManager.duration }}
+  duration: {{ $.Values.tls.certManager.duration }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   issuerRef: {{ toJson $issuer }}
+{{- end }}
 {{- if not .Values.tls.certManager.issuerRef }}
 ---
 apiVersion: cert-manager.io/v1

@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- if .Values.podDisruptionBudget.enabled }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -16,6 +17,8 @@ spec:
       from:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: {{ include "coordinator.name" . }}-prepare}
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: {{ include "coordinator.name" . }}-users}
     - ports:
         {{- range include "coordinator.clientPorts" . | fromYamlArray }}
         - {port: {{ .port }}, protocol: {{ .protocol }}}

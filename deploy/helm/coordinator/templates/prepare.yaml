@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- /* A Job runs files/prepare.py. Templates can't do its work: they can't put a member's URI into a certificate,
 and a rollback does not render them. */}}
 {{- define "coordinator.prepareRights" -}}
@@ -9,11 +10,19 @@ and a rollback does not render them. */}}
 {{- end }}
 {{- $name := include "coordinator.name" . }}
 {{- $hosts := include "coordinator.hosts" . | fromYaml }}
-{{- $plan := include "coordinator.tls" . | fromYaml }}
-{{- $_ := merge $plan (dict "name" $name "namespace" .Release.Namespace "nodes" .Values.replicaCount "hosts" $hosts) }}
+{{- $overrides := dict }}
+{{- range .Values.extraEnv }}
+{{- if and .value (hasPrefix "COORDINATOR_" .name) }}{{ $_ := set $overrides .name (toString .value) }}{{ end }}
+{{- end }}
+{{- $plan := include "coordinator.plan" . | fromYaml }}
+{{- $_ := set $plan "nodes" .Values.replicaCount }}
+{{- $_ := set $plan "hosts" $hosts }}
 {{- $_ := set $plan "settings" (include "coordinator.settings" . | fromYaml) }}
-{{- $_ := set $plan "endpoint" (printf "%s.%s.svc:2379" $name .Release.Namespace) }}
-{{- $_ := set $plan "account_folder" "/var/run/secrets/kubernetes.io/serviceaccount" }}
+{{- $_ := set $plan "overrides" $overrides }}
+{{- $_ := set $plan "checksum" (include "coordinator.podChecksum" .) }}
+{{- $_ := set $plan "rolling" (eq .Values.updateStrategy.type "RollingUpdate") }}
+{{- $script := `exec python3 -u prepare.py "$1"` }}
+{{- $pod := include "coordinator.programPod" (dict "root" . "program" "prepare" "plan" $plan "restartPolicy" "Never" "script" $script) }}
 apiVersion: v1
 kind: ServiceAccount
 {{ include "coordinator.prepareRights" . }}
@@ -25,11 +34,13 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [{{ $name }}-members]}
-  - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: [{{ quote $plan.secret }}]}
+  - {apiGroups: [""], resources: [pods], verbs: [get], resourceNames: {{ keys $hosts | sortAlpha | toJson }}}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ quote $name }}]}
+  - {apiGroups: [apps], resources: [deployments], verbs: [get], resourceNames: [{{ $name }}-users]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: [{{ quote $plan.secret }}, {{ $plan.admin }}]}
   {{- if eq $plan.source "chart" }}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
-  - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: [{{ $name }}-admin]}
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ quote $name }}]}
+  - {apiGroups: [""], resources: [secrets], verbs: [update], resourceNames: [{{ $plan.secret }}, {{ $plan.admin }}]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -41,7 +52,8 @@ subjects:
 ---
 apiVersion: batch/v1
 kind: Job
-{{ include "coordinator.metadata" (dict "root" . "suffix" "-prepare") }}
+{{- /* A Job can't be changed, so `kubectl apply` needs a new name for other values. A name has at most 63 characters. */}}
+{{ include "coordinator.metadata" (dict "root" . "suffix" (print "-prepare-" (sha256sum $pod | trunc 4))) }}
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -50,32 +62,4 @@ spec:
   backoffLimit: 0
   # Keep a failed Job for a day, so that its log can be read.
   ttlSecondsAfterFinished: 86400
-  template:
-    metadata:
-      {{- $label := dict "app.kubernetes.io/name" (print $name "-prepare") }}
-      labels: {{- merge $label .Values.prepareJob.podLabels .Values.commonLabels | toYaml | nindent 8 }}
-      annotations: {{- toYaml .Values.prepareJob.podAnnotations | nindent 8 }}
-    spec:
-      restartPolicy: Never
-      serviceAccountName: {{ $name }}-prepare
-      enableServiceLinks: false
-      securityContext: {{- include "coordinator.podSecurityContext" . | nindent 8 }}
-      {{- include "coordinator.podFields" (pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations") }}
-      {{- include "coordinator.podFields" (dict "affinity" (pick .Values.affinity "nodeAffinity")) }}
-      containers:
-        - name: prepare
-          {{- include "coordinator.image" . | nindent 10 }}
-          command:
-            - python3
-            - -P
-            - -c
-            - | {{- .Files.Get "files/prepare.py" | nindent 14 }}
-          args: [{{ toJson $plan | quote }}]
-          workingDir: /tmp
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources: {{- toYaml .Values.prepareJob.resources | nindent 12 }}
-          securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
-          volumeMounts:
-            - {name: keys, mountPath: /tmp}
-      volumes:
-        - {name: keys, emptyDir: {medium: Memory}}
+  template: {{- $pod }}

@@ -1,3 +1,4 @@
+{{- include "coordinator.completeValues" . -}}
 {{- $withoutDns := dict "Values" (dict "gateways" (omit .Values.gateways "dns")) -}}
 # This Service gives each pod a name that stays when its address changes.
 apiVersion: v1

@@ -1,0 +1,5 @@
+{{- include "coordinator.completeValues" . -}}
+{{- range .Values.extraObjects }}
+---
+{{ tpl (toYaml .) $ }}
+{{- end }}
