@@ -28,8 +28,8 @@ RECHECK_S = 30.0
 """For this time after a slow lookup, the last good addresses serve without a wait."""
 STALE_S_MAX = 86_400.0
 """The last good addresses are dropped once all lookups have failed for this long."""
-LOOKUPS_MAX = 32
-"""How many names one `Names` looks up at the same time."""
+LOOKUPS_MAX = 64
+"""How many lookups one `Names` runs at the same time in each of its two lanes."""
 NAMES_MAX = 16_384
 """How many names one `Names` remembers. It forgets the one that was used least recently."""
 NO_THREAD = "can't start a thread"
@@ -120,6 +120,8 @@ class _Name:
         self.waiters: set[Callable[[], object]] = set()
         self.ended_at = self.fine_at = time.monotonic()
         self.took_s = 0.0
+        self.slow = False
+        """Whether the resolver was slow in the last lookup. Unlike `took_s`, this ignores the time in a queue."""
         self.code, self.failure = 0, ""
 
     def wait_s(self, timeout_s: float, patience_s: float) -> float:
@@ -140,12 +142,15 @@ class _Name:
 
     def ask(self) -> None:
         """Asks the resolver; blocks."""
+        began, found, code, failure = time.monotonic(), [], 0, ""
         try:
-            self.settle(look_up(self.host, 0), 0, "")
+            found = look_up(self.host, 0)
         except OSError as error:
-            self.settle([], error.errno or socket.EAI_FAIL, error.strerror or str(error))
+            code, failure = error.errno or socket.EAI_FAIL, error.strerror or str(error)
         except ValueError as error:
-            self.settle([], socket.EAI_NONAME, str(error))
+            code, failure = socket.EAI_NONAME, str(error)
+        self.slow = time.monotonic() - began > PATIENCE_S
+        self.settle(found, code, failure)
 
     def settle(self, found: list[Address], code: int, failure: str) -> None:
         now = time.monotonic()
@@ -163,6 +168,14 @@ class _Name:
                 wake()
 
 
+class _Lane:
+    """Threads that look up names, and the names that wait for one of them."""
+
+    def __init__(self) -> None:
+        self.queue: deque[_Name] = deque()
+        self.threads = 0
+
+
 class Names:
     """Looks up names, and remembers their addresses. Concurrent callers share the lookup of a name."""
 
@@ -173,8 +186,8 @@ class Names:
 
     def _forget_lookups(self) -> None:
         self._lock = threading.RLock()
-        self._queue: deque[_Name] = deque()
-        self._threads = 0
+        # Names whose last lookup was slow have their own lane, so that they can't take the threads of the others.
+        self._prompt, self._slow = _Lane(), _Lane()
         for name in self._names.values():
             name.asked_at, name.queued = None, False
 
@@ -266,31 +279,32 @@ class Names:
             if name.asked_at is not None:
                 return name
             name.waiters, name.asked_at = set(waiters), time.monotonic()
-            if self._threads >= LOOKUPS_MAX:
-                if len(self._queue) < NAMES_MAX:
+            lane = self._slow if name.slow else self._prompt
+            if lane.threads >= LOOKUPS_MAX:
+                if len(lane.queue) < NAMES_MAX:
                     name.queued = True
-                    self._queue.append(name)
+                    lane.queue.append(name)
                 else:
                     name.settle([], socket.EAI_AGAIN, "too many other lookups are under way")
                 return name
             try:
                 # Use a daemon thread, because an executor's threads would delay the program's exit.
                 threading.Thread(
-                    None, self._work, "coordinator-lookup", [name], daemon=True
+                    None, self._work, "coordinator-lookup", [lane, name], daemon=True
                 ).start()
-                self._threads += 1
+                lane.threads += 1
             except RuntimeError:
                 name.settle([], socket.EAI_AGAIN, NO_THREAD)
             return name
 
-    def _work(self, name: _Name) -> None:
+    def _work(self, lane: _Lane, name: _Name) -> None:
         while True:
             name.ask()
             with self._lock:
-                if not self._queue:
-                    self._threads -= 1
+                if not lane.queue:
+                    lane.threads -= 1
                     return
-                name = self._queue.popleft()
+                name = lane.queue.popleft()
                 name.queued = False
 
 

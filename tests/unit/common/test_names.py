@@ -16,7 +16,7 @@ import pytest
 from coordinator_common import dialing, names
 from coordinator_common.names import Address, Names, NoAddress
 from tests.support.loopback import need_addresses
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 FAILURE = socket.gaierror(socket.EAI_AGAIN, "no name server answers")
 OLD, NEW = "127.0.0.2", "127.0.0.1"
@@ -70,6 +70,26 @@ def test_the_name_that_was_used_least_recently_is_forgotten(answers, monkeypatch
         answers.put(OLD)
         known.resolve(host, 1, patience_s=30)
     assert [each.host for each in known.recent()] == ["a", "c"]
+
+
+def test_names_that_are_known_to_be_slow_delay_no_other(answers, monkeypatch):
+    monkeypatch.setattr(names, "LOOKUPS_MAX", 2)
+    monkeypatch.setattr(names, "PATIENCE_S", -1)  # Every lookup counts as slow.
+    known, slow, waits = Names(), "abcde", names.look_up
+    for host in slow:
+        answers.put(OLD)
+        known.resolve(host, 1)
+    prompt = [Address(socket.AF_INET, NEW, 1)]
+    monkeypatch.setattr(names, "look_up", lambda h, p: waits(h, p) if h in slow else prompt)
+    for host in slow:
+        known.prefetch(host)
+    try:
+        assert [*map(known.is_queued, slow)] == [False, False, True, True, True]
+        assert known.resolve("new", 1, 5) == prompt
+    finally:
+        for _ in slow:
+            answers.put(NEW)
+    wait_until(lambda: all(known.known(host, 1) == prompt for host in slow), 30)
 
 
 def test_a_blocking_lookup_needs_no_thread(answers, monkeypatch):
