@@ -27,11 +27,13 @@ class Dialer:
     Lookups postpone that end. Together, they may take as long as the run itself.
     """
 
-    def __init__(self, resolver: Resolver, ends_at: float, *, loopback: bool) -> None:
+    def __init__(
+        self, resolver: Resolver, ends_at: float, *, loopback: bool, patient: bool = False
+    ) -> None:
         self.ends_at = ends_at
         self.request_was_sent = False
         """Whether a server may have received an HTTP request, which can have side effects."""
-        self._resolver = resolver
+        self._resolver, self._patient = resolver, patient
         self._lookup_s = ends_at - asyncio.get_running_loop().time()
         self._loopback = loopback
         self._attempts: dict[asyncio.Task[Any], Address] = {}
@@ -68,7 +70,7 @@ class Dialer:
         loop = asyncio.get_running_loop()
         began = loop.time()
         try:
-            found = await self._resolver.resolve(host, port, self._lookup_s)
+            found = await self._resolver.resolve(host, port, self._lookup_s, patient=self._patient)
         except Undecided as error:
             # A server that redirects to ever new names must not keep its check from failing.
             raise (Unreachable if self._answered else NotRun)(str(error)) from None

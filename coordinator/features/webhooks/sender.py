@@ -154,7 +154,8 @@ class Sender:
         """
         self._reached = False
         ends_at = asyncio.get_running_loop().time() + self._timeout_s
-        dialer, target = Dialer(self._resolver, ends_at, loopback=True), self._target
+        # A request that the target's former address accepts is lost, so the sender waits for a slow lookup.
+        dialer, target = Dialer(self._resolver, ends_at, loopback=True, patient=True), self._target
         try:
             return await dialer.dial(
                 target.host, target.port, lambda at: self._post(dialer, at, id, body)

@@ -71,12 +71,16 @@ class Resolver:
         self._purpose = purpose
         self._names = Names()
 
-    async def resolve(self, host: str, port: int, timeout_s: float = LOOKUP_S) -> list[Address]:
-        """Returns the addresses of a host that the node may connect to. Raises Unreachable if there are none."""
+    async def resolve(
+        self, host: str, port: int, timeout_s: float = LOOKUP_S, *, patient: bool = False
+    ) -> list[Address]:
+        """Returns the addresses of a host that the node may connect to. Raises Unreachable if there are none.
+
+        A `patient` caller gets the last good addresses only if the lookup fails, or takes longer than `timeout_s`.
+        """
+        patience_s = timeout_s if patient else min(timeout_s, PATIENCE_S)
         try:
-            found = await self._names.resolve_async(
-                host, port, timeout_s, min(timeout_s, PATIENCE_S)
-            )
+            found = await self._names.resolve_async(host, port, timeout_s, patience_s)
         except NoAddress as error:
             if self._names.is_queued(host):
                 why = "too many other look-ups are under way"

@@ -15,7 +15,7 @@ from coordinator_common.services.check_definitions import parse_check
 
 
 def repeat_addresses(monkeypatch, times):
-    async def resolve(_, host, port, timeout_s):
+    async def resolve(_, host, port, timeout_s, patient):
         return look_up(host, port) * times
 
     monkeypatch.setattr(Resolver, "resolve", resolve)

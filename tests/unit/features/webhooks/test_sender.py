@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import queue
 import socket
 import ssl
 from collections.abc import AsyncIterator
@@ -20,6 +21,7 @@ from coordinator_common.webhook_keys import parse_url
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
 from tests.support.ports import NOWHERE
+from tests.support.waiting import idle, until
 from tests.unit.checks.probing import Web, repeat_addresses
 from tests.unit.features.webhooks.conftest import Target, open_target
 
@@ -199,3 +201,29 @@ async def test_a_slow_target_gets_the_request_at_one_address_only(monkeypatch) -
         with pytest.raises(NotDelivered, match="no answer"):
             await sender.send("id", b"{}")
     assert web.asked.count(b"POST") == 1
+
+
+async def test_a_slow_lookup_sends_no_request_to_the_former_address(monkeypatch) -> None:
+    answers, asked = queue.Queue(), []
+
+    def look_up(host: str, port: int) -> list[Address]:
+        asked.append(host)
+        if isinstance(answer := answers.get(timeout=60), OSError):
+            raise answer
+        return [Address(socket.AF_INET, answer, port)]
+
+    monkeypatch.setattr("coordinator_common.names.look_up", look_up)
+    monkeypatch.setattr("coordinator.net.outbound.resolver.PATIENCE_S", 0)
+    async with (
+        open_target() as target,
+        open_sender(target.url().replace("127.0.0.1", "a.test"), ("127.0.0.1/32",)) as sender,
+    ):
+        for answer in "127.0.0.1", socket.gaierror(socket.EAI_AGAIN, "no name server answers"):
+            answers.put(answer)
+            assert await sender.send("id", b"{}") == 200
+        sending = asyncio.create_task(sender.send("id", b"{}"))
+        await until(lambda: len(asked) == 3)
+        await idle(0.1)
+        answers.put("127.0.0.2")
+        with pytest.raises(NotDelivered, match="outside of the networks"):
+            await sending
