@@ -260,10 +260,20 @@ class _Record:
     ejected_until: float = 0.0
     until: float = 0.0
     """The time until which the instance is ejected or paused."""
+    exempt_until: float = 0.0
+    """The time until which `share_max` does not apply to the pause, as long as another instance is untroubled."""
     turn: int = 0
     """Is highest for the instance whose ejection or pause was last begun or confirmed by a failure."""
     called_since: bool = False
     """Whether a call has begun since then. The success of an older call does not show that the instance works again."""
+
+    def urgency(self, now: float) -> tuple[float, ...]:
+        """Returns a value that is highest for the instance that is avoided first, if not all can be.
+
+        Ejections rank before pauses, and a new ejection before an old one, whose instance may have recovered. Pauses
+        rank by failures and length, so that one slow request lifts no pause that an instance has asked for.
+        """
+        return (1, self.turn) if self.ejected_until > now else (0, self.failures, self.until)
 
 
 class Call:
@@ -441,7 +451,8 @@ class Balancer(forks.Checked):
             if ok:
                 record.failures = record.ejections = 0
                 if record.until and record.called_since:
-                    record.until = record.ejected_until = self._fresh_until = 0.0
+                    record.until = record.ejected_until = record.exempt_until = 0.0
+                    self._fresh_until = 0.0
             elif ok is False:
                 record.failures += 1
                 if rule is not None and record.failures >= rule.failures:
@@ -452,10 +463,16 @@ class Balancer(forks.Checked):
                         record.ejected_until = now + pause_s
                     self._pause(instance, record.ejected_until)
 
-    def _pause(self, instance: Instance, until: float) -> None:
-        """Prefers other instances until the given time, as far as `share_max` allows."""
+    def _pause(self, instance: Instance, until: float, exempt_until: float = 0.0) -> None:
+        """Prefers other instances until the given time, as far as `share_max` allows.
+
+        An instance that has failed twice in a row is avoided beyond that bound until `exempt_until`. Otherwise, a
+        policy that prefers it, such as `ZoneFirst`, would send it every call.
+        """
         with self._lock:
             record = self._record(instance)
+            if record.failures > 1:
+                record.exempt_until = max(record.exempt_until, exempt_until)
             record.until = max(record.until, until)
             record.turn = self._turns = self._turns + 1
             record.called_since = False
@@ -472,17 +489,16 @@ class Balancer(forks.Checked):
         troubled = {i: r for i, r in self._records.copy().items() if r.until > now and i in listed}
         share = (self._ejection or Ejection).share_max
         bound = max(int(share * len(listed)), 1) if share else 0
-        # Ejections rank before pauses, and new failures before old ones. So an instance that has stopped working takes
-        # the place of one that may have recovered.
-        ranked = sorted(
-            troubled, key=lambda i: (troubled[i].ejected_until <= now, -troubled[i].turn)
-        )
+        ranked = sorted(troubled, key=lambda i: troubled[i].urgency(now), reverse=True)
         avoided = set(ranked[:bound])
+        if len(troubled) < len(listed):
+            avoided.update(i for i, each in troubled.items() if each.exempt_until > now)
         candidates = tuple(each for i, each in listed.items() if i not in avoided) or self._healthy
         if candidates != self._candidates:
             self._candidates = candidates
         self._untroubled = tuple(each for i, each in listed.items() if i not in troubled)
-        self._fresh_until = min((each.until for each in troubled.values()), default=float("inf"))
+        ends = (r.exempt_until if r.exempt_until > now else r.until for r in troubled.values())
+        self._fresh_until = min(ends, default=float("inf"))
         return self._candidates
 
     def _adopt(self, present: Sequence[Instance]) -> None:

@@ -31,7 +31,8 @@ class Ejection:
     share_max: float = 0.5
     """The largest fraction of the instances that are avoided at once, whether ejected or paused by `http_transport`.
 
-    If there are two or more instances, any fraction above 0 lets at least one be ejected.
+    If there are two or more instances, any fraction above 0 lets at least one be ejected. The first second of a pause
+    may exceed the bound, if the instance has failed twice in a row while another one works.
     """
 
     def __post_init__(self) -> None:

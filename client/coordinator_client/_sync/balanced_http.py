@@ -350,7 +350,8 @@ class _Exchange:
 
     def pause(self) -> None:
         """Lets other requests prefer other instances."""
-        self._transport._balancer._pause(self.call.instance, io.now_s() + self.pause_s)
+        now_s = io.now_s()
+        self._transport._balancer._pause(self.call.instance, now_s + self.pause_s, now_s + PAUSE_S)
 
     def end(self, error: BaseException | None = None) -> None:
         """Ends the request; `error` is the exception if the request failed. Only the first call has an effect."""

@@ -171,7 +171,9 @@ def test_a_listing_is_fetched_by_another_thread(blocking, monkeypatch):
     assert threads and threading.get_ident() not in threads
 
 
-@pytest.mark.usefixtures("blocking")  # The first blocking client starts the tracking of collections.
+@pytest.mark.usefixtures(
+    "blocking"
+)  # The first blocking client starts the tracking of collections.
 def test_other_threads_call_as_usual_during_a_collection():
     def in_other_thread():
         with ThreadPoolExecutor(1) as other:

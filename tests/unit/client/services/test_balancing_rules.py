@@ -60,6 +60,8 @@ class Service:
             case ["slow"]:
                 await asyncio.sleep(0.2)
                 raise httpx.ReadTimeout("no answer")
+            case ["reset"]:
+                raise httpx.ReadError("connection reset")
             case ["busy", seconds]:
                 return httpx.Response(503, headers={"Retry-After": seconds})
             case ["bug"]:
@@ -137,7 +139,10 @@ def test_no_history_of_failures_makes_a_call_worse(service: Service, policy: str
         if None in faults and sum(each not in (None, "down") for each in faults) <= RETRIES:
             assert service.ask(), "an instance works, and the retries suffice to find it"
             assert len({*service.reached}) == len(service.reached)
-        assert len(service.avoided()) <= max(1, (rule or api.Ejection).share_max * len(faults))
+        bound = max(1, (rule or api.Ejection).share_max * len(faults))
+        if len(service.avoided()) > bound:
+            service.wait(1.001)
+            assert len(service.avoided()) <= bound, "only a second's pause may exceed the bound"
         if step % 20 == 19:
             service.faults.clear()
             service.wait(api.Ejection.pause_s_max)
@@ -223,6 +228,42 @@ def test_without_a_bound_a_post_avoids_a_failing_majority(service: Service):
     service.start(3, ejection=api.Ejection(share_max=1))
     service.faults = {1: "busy-60", 2: "busy-60"}
     assert sum(not service.ask(method="POST") for _ in range(20)) == 2
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+@pytest.mark.parametrize("fault", ["busy-60", "reset"])
+@pytest.mark.parametrize("bad_path", [False, True])
+def test_an_instance_that_keeps_failing_is_paused_beyond_the_bound(
+    service: Service, policy: str, fault: str, bad_path: bool
+):
+    """The bound is used up by a failing majority, or by a path that fails everywhere."""
+    service.start(5, policy=POLICIES[policy]())
+    for _ in range(60 * bad_path):
+        service.ask("bug")
+    service.wait(1.1)
+    assert all(service.ask() for _ in range(20))
+    failing = service.reached if bad_path else [1, 3, 5]
+    service.faults = dict.fromkeys(failing, fault)
+    assert sum(not service.ask(method="POST") for _ in range(60)) <= 2 * len(failing)
+
+
+def test_one_failed_request_does_not_lift_the_long_pause_of_another_instance(service: Service):
+    service.start(3)
+    service.faults[1] = "busy-60"
+    assert sum(not service.ask(method="POST") for _ in range(6)) == 1
+    for _ in range(4):
+        service.ask("slow", "POST")
+        assert all(service.ask(method="POST") for _ in range(10))
+        service.wait(1.5)
+
+
+def test_a_bad_path_exceeds_the_bound_only_for_a_second(service: Service):
+    service.start(6)
+    for _ in range(40):
+        service.ask("busy-60", "POST")
+    assert len(service.avoided()) == 3 and service.ask()
+    service.wait(1.1)
+    assert len(service.avoided()) == 3
 
 
 def test_retries_do_not_steer_all_first_attempts_to_a_failing_instance(service: Service):
