@@ -262,18 +262,16 @@ class _Record:
     """The time until which the instance is ejected or paused."""
     exempt_until: float = 0.0
     """The time until which `share_max` does not apply to the pause, as long as another instance is untroubled."""
-    turn: int = 0
-    """Is highest for the instance whose ejection or pause was last begun or confirmed by a failure."""
     called_since: bool = False
-    """Whether a call has begun since then. The success of an older call does not show that the instance works again."""
+    """Whether a call has begun since the last failure. The success of an older call does not show a recovery."""
 
     def urgency(self, now: float) -> tuple[float, ...]:
         """Returns a value that is highest for the instance that is avoided first, if not all can be.
 
-        Ejections rank before pauses, and a new ejection before an old one, whose instance may have recovered. Pauses
-        rank by failures and length, so that one slow request lifts no pause that an instance has asked for.
+        A bad request fails at healthy instances too, but each success resets their count. So the instances that are
+        broken soon rank highest.
         """
-        return (1, self.turn) if self.ejected_until > now else (0, self.failures, self.until)
+        return self.ejected_until > now, self.failures, self.until
 
 
 class Call:
@@ -367,7 +365,6 @@ class Balancer(forks.Checked):
         """The instances in `_untroubled`, and those that `share_max` does not allow to be avoided."""
         self._narrowed: tuple[Instance, ...] = ()
         """The last result of `_narrow`."""
-        self._turns = 0
         self._fresh_until = 0.0
         """The time at which the next ejection or pause ends, so that `_candidates` must be computed again."""
         forks.register_lock(self)
@@ -474,7 +471,6 @@ class Balancer(forks.Checked):
             if record.failures > 1:
                 record.exempt_until = max(record.exempt_until, exempt_until)
             record.until = max(record.until, until)
-            record.turn = self._turns = self._turns + 1
             record.called_since = False
             self._fresh_until = 0.0
 
@@ -502,16 +498,19 @@ class Balancer(forks.Checked):
         return self._candidates
 
     def _adopt(self, present: Sequence[Instance]) -> None:
-        """Takes a new list of instances, and forgets the failures of those about which it has good news."""
+        """Takes a new list of instances, and stops avoiding those about which it has good news."""
         self._seen, before = present, self._by_identity
         self._healthy = usable(filter(self._accepts, present))
         self._by_identity = {_identity(each): each for each in self._healthy}
         for identity, record in self._records.copy().items():
             old, new = before.get(identity), self._by_identity.get(identity)
-            if old is None or new is None or _has_recovered(old, new):
+            if old is None or new is None:
                 del self._records[identity]
                 if record.outstanding:
                     self._records[identity] = _Record(record.outstanding)
+            elif _has_recovered(old, new):
+                # The news may be a mere update, so one more failure ejects the instance again, as after an ejection.
+                self._records[identity] = _Record(record.outstanding, record.failures)
 
     def _record(self, instance: Instance) -> _Record:
         identity = _identity(instance)

@@ -16,7 +16,7 @@ from coordinator_common import validation
 class Ejection:
     """The rule by which a balancer ejects an instance whose calls fail, that is, stops calling it for a while.
 
-    An ejected instance only gets the calls that avoid all other instances, such as retries.
+    Within `share_max`, an ejected instance only gets the calls that avoid all other instances, such as retries.
     """
 
     failures: int = 5

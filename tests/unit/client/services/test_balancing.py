@@ -263,8 +263,29 @@ def test_an_instance_that_stops_takes_the_place_of_an_ejected_one() -> None:
     world = World(make(1), make(2))
     balancer = world.balancer()
     fail(balancer, "i-1", 5)
+    world.now += 1
     fail(balancer, "i-2", 5)
     assert spread(balancer, 4) == {"i-1": 4}
+
+
+def test_a_bad_method_does_not_keep_bringing_back_a_broken_instance() -> None:
+    balancer = World(make(1), make(2), make(3)).balancer()
+    for _ in range(6):
+        balancer.pick(avoid=lambda each: each.id != "i-1").done(False)
+    for _ in range(3):
+        for _ in range(10):
+            balancer.pick().done(False)
+        assert spread(balancer, 6).keys() == {"i-2", "i-3"}
+
+
+def test_one_more_failure_ejects_an_instance_that_has_only_registered_again() -> None:
+    world = World(make(1), make(2))
+    balancer = world.balancer()
+    fail(balancer, "i-1", 5)
+    world.instances = (make(1, session=9), make(2))
+    assert len(balancer.instances()) == 2
+    fail(balancer, "i-1", 1)
+    assert spread(balancer, 4) == {"i-2": 4}
 
 
 def test_only_the_success_of_a_later_call_ends_an_ejection() -> None:
