@@ -75,8 +75,12 @@ class Certificate:
 
     @property
     def is_root(self) -> bool:
-        """Whether the certificate names itself as its issuer."""
-        return self.subject == self.issuer
+        """Whether the certificate names itself as its issuer.
+
+        As in OpenSSL, its key identifiers must not differ. If they do, a CA has signed its new key with its old one.
+        """
+        other_key = self.key_id and self.issuer_key_id not in (b"", self.key_id)
+        return self.subject == self.issuer and not other_key
 
     def is_version_of(self, other: Certificate) -> bool:
         """Returns whether two certificates have the same subject and key, and so are interchangeable as issuers."""
