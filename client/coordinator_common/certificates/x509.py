@@ -103,7 +103,7 @@ def parse(der: bytes) -> Certificate:
         )
         extensions = {each[0][1]: each[-1][1] for each in listed}
         constraints = extensions.get(_BASIC_CONSTRAINTS)
-        attributes = _attributes(subject[1])
+        attributes = [each for _, group in _items(subject[1]) for each in _attributes(group)]
         begins_s, expires_s = (_time_s(*each) for each in _items(dates[1]))
         common_names = [text for oid, text in attributes if oid == _COMMON_NAME]
         alternatives = _inner(extensions.get(_ALTERNATIVE_NAMES, _EMPTY))
@@ -114,8 +114,8 @@ def parse(der: bytes) -> Certificate:
             int.from_bytes(number[1], signed=True),
             f"{int.from_bytes(number[1]):X}-{hashlib.sha256(issuer[1]).hexdigest()[:16]}",
             dict(attributes).get(_COMMON_NAME, ""),
-            _comparable(attributes),
-            _comparable(_attributes(issuer[1])),
+            _comparable(subject[1]),
+            _comparable(issuer[1]),
             key[1],
             begins_s,
             expires_s,
@@ -145,7 +145,7 @@ def parse_pem(content: bytes) -> list[Certificate]:
 
 def parse_name(der: bytes) -> Name:
     """Parses a distinguished name (a subject or an issuer) from DER, which must be well-formed."""
-    return _comparable(_attributes(_items(der)[0][1]))
+    return _comparable(_items(der)[0][1])
 
 
 def first_value(content: bytes) -> bytes:
@@ -167,16 +167,20 @@ def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tupl
     return own, allowed if bits & _SIGNS_CERTIFICATES else ()
 
 
-def _attributes(name: bytes) -> list[tuple[bytes, str]]:
-    pairs = (_items(each) for _, group in _items(name) for _, each in _items(group))
+def _attributes(group: bytes) -> list[tuple[bytes, str]]:
+    pairs = (_items(each) for _, each in _items(group))
     return [
         (oid, text.decode(_ENCODINGS.get(tag, "utf-8"), "replace"))
         for (_, oid), (tag, text) in pairs
     ]
 
 
-def _comparable(attributes: list[tuple[bytes, str]]) -> Name:
-    return tuple((oid, " ".join(text.lower().split())) for oid, text in attributes)
+def _comparable(name: bytes) -> Name:
+    found: list[tuple[bytes, str]] = []
+    for _, group in _items(name):
+        # A group of attributes is a set (RFC 5280, section 7.1), whose order in DER depends on their encoding.
+        found += sorted((oid, " ".join(text.lower().split())) for oid, text in _attributes(group))
+    return tuple(found)
 
 
 def _time_s(tag: int, content: bytes) -> float:
