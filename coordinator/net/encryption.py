@@ -147,8 +147,12 @@ class Encryption:
         if key not in self._refusals:
             if len(self._refusals) >= CERTIFICATES_CACHED_MAX:
                 self._refusals.clear()
+            shown = parse_pem(pem)
+            if self.has_revocations and len(shown) < pem.count(b"-----BEGIN"):
+                # The certificate that can't be read may be a revoked one, so the others must not stand in for it.
+                shown = []
             self._refusals[key] = self._current.admission.refusal_of_shown(
-                parse_pem(pem), dates=second is not None
+                shown, dates=second is not None
             )
         return self._refusals[key]
 
