@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.fuzz import (
     agent_files,
     calls,
+    certificates,
     consul_filters,
     consul_requests,
     documents,
@@ -43,4 +44,5 @@ TARGETS: list[Target] = [
     *consul_requests.TARGETS,
     *eureka.TARGETS,
     *zookeeper_requests.TARGETS,
+    *certificates.TARGETS,
 ]
