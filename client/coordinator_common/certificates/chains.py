@@ -91,7 +91,8 @@ class Authorities:
         """Returns the chain from the first certificate to its nearest trust anchor.
 
         If an issuer is missing, the chain ends early. The other certificates in `shown` may be in any order, and need
-        not belong to the chain.
+        not belong to the chain. Each link satisfies `is_signed_by`. No other issuer is tried after a dead end, so among
+        cross-signed CAs the chain may miss a trust anchor that could be reached, but never claims one that can't.
         """
         chain = list(shown[:1])
         intermediates = [each for each in shown[1:LENGTH_MAX] if each.is_authority]
