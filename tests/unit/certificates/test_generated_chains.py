@@ -252,6 +252,13 @@ def test_a_chain_ends_at_a_root_although_that_is_cross_signed():
     assert authorities_of([crossed, issue(("B", 2), ("B", 2))]).rootless == {crossed}
 
 
+def test_a_chain_ends_at_the_nearest_trusted_issuer():
+    root = issue(("Root", 0), ("Root", 0))
+    sent, trusted = (issue(("CA", 1), ("Root", 0)) for _ in range(2))
+    leaf = issue(("ann", 9), ("CA", 1), authority=False)
+    assert authorities_of([root, trusted]).chain_of([leaf, sent]) == [leaf, trusted]
+
+
 def test_a_loop_ends():
     loop = [issue(("A", 0), ("B", 1)), issue(("B", 1), ("A", 0))]
     assert authorities_of(loop).extended(loop[:1]) == loop
