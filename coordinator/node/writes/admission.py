@@ -153,6 +153,12 @@ class WriteAdmission:
                 raise
         quota = self._shares.quotas.users.get(author) if limited else None
         if quota is not None and (per_s := quota.writes_per_s) is not None:
+            # A way out pays from its own bucket first, so that a busy cleanup does not starve the user's other writes.
+            if not dry and described.session_bytes is None:
+                way = charges.way or self._way_of(command, described)
+                if way and self._admission.has_token(author, way, allowance.WRITES_PER_S):
+                    charges.way, charges.bucket = way, (way, allowance.WRITES_PER_S)
+                    return charges
             charges.bucket = None, per_s
             if per_s == 0 or not (dry or self._admission.has_token(author, *charges.bucket)):
                 too_fast = quotas.exceeded("user", author, "writes_per_s", per_s)

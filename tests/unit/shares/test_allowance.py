@@ -139,6 +139,14 @@ async def test_sessions_beyond_the_quota_are_few_and_serve_only_ways_out():
             await put(t.ann, b"/a/1", session=2)
 
 
+async def test_ways_out_leave_the_rate_to_other_writes():
+    async with teams() as t:
+        await t.limit(user="ann", writes_per_s=5)
+        for _ in range(20):
+            await run(t.ann, c.Write(delete(b"/a/")))
+        assert await until_refused(lambda n: put(t.ann, b"/a/%d" % n), OVER) == 5
+
+
 async def test_the_rate_is_bounded(monkeypatch):
     monkeypatch.setattr(allowance, "WRITES_PER_S", 20)
     async with teams() as t:
