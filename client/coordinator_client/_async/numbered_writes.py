@@ -244,7 +244,15 @@ class NumberedWrites(Writes):
                         # needs. So send this write without a number.
                         request.ClearField("request")
                         return await super().call(method, request, timeout_s)
-                    numbering, number = taken or await self._wait_for_number(write)
+                    try:
+                        numbering, number = taken or await self._wait_for_number(write)
+                    except errors.LimitExceeded:
+                        # There is no room for a request session, and this may be the write that makes room.
+                        if (left_s := write.deadline_s - io.now_s()) <= 0:
+                            raise
+                        self._wake_waiting()
+                        request.ClearField("request")
+                        return await super().call(method, request, left_s)
                     try:
                         answer = await self._send(method, request, write, numbering, number)
                     finally:
