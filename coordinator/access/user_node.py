@@ -46,7 +46,14 @@ from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
-from coordinator.node.interface import Alarm, AnswerProbe, MemberStatus, State, UncheckedNode
+from coordinator.node.interface import (
+    Alarm,
+    AnswerProbe,
+    AnswerRelay,
+    MemberStatus,
+    State,
+    UncheckedNode,
+)
 from coordinator.node.messages import (
     ONLY_LOOK,
     ChannelQuestion,
@@ -54,6 +61,8 @@ from coordinator.node.messages import (
     Figures,
     ProbeQuestion,
     ProbeReport,
+    RelayQuestion,
+    RelayReport,
     Renewal,
     Vitals,
 )
@@ -680,6 +689,16 @@ class UserNode:
     def answer_probes_with(self, answer: AnswerProbe | None) -> None:
         self.require_root()
         self._node.answer_probes_with(answer)
+
+    async def relay_through(
+        self, member: int, question: RelayQuestion, timeout_s: float
+    ) -> RelayReport | None:
+        self.require_root()
+        return await self._node.relay_through(member, question, timeout_s)
+
+    def relay_with(self, answer: AnswerRelay | None) -> None:
+        self.require_root()
+        self._node.relay_with(answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._node.figures(timeout_s)

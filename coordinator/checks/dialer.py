@@ -99,7 +99,7 @@ class Dialer:
         self, waiting: list[Address], attempt: Callable[[Address], Coroutine[Any, Any, ResultT]]
     ) -> ResultT:
         attempts: dict[asyncio.Task[ResultT], Address] = self._attempts
-        failure = ""
+        failure, cause = "", None
         while waiting or attempts:
             if waiting and self._committed not in attempts:
                 if len(attempts) < ATTEMPTS_MAX:
@@ -125,8 +125,8 @@ class Dialer:
                     return task.result()
                 if error.errno in EXHAUSTED:
                     raise NotRun(f"this node can't connect: {describe(error)}") from error
-                failure = f"{address}: {describe(error)}"
-        raise Unreachable(failure)
+                failure, cause = f"{address}: {describe(error)}", error
+        raise Unreachable(failure) from cause
 
 
 def _fails_the_check(attempt: asyncio.Task[Any]) -> bool:

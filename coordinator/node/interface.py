@@ -22,6 +22,8 @@ from coordinator.node.messages import (
     Figures,
     ProbeQuestion,
     ProbeReport,
+    RelayQuestion,
+    RelayReport,
     Renewal,
     SubscriberQuestion,
     SubscriberReport,
@@ -43,6 +45,7 @@ from coordinator_common.diagnosis.facts import Examination
 
 ValueT = TypeVar("ValueT")
 AnswerProbe = Callable[[ProbeQuestion], Awaitable[ProbeReport | None]]
+AnswerRelay = Callable[[RelayQuestion], Awaitable[RelayReport | None]]
 
 EXAMINE_S = 1.0
 """How long `Node.examine` waits for the members to report their health."""
@@ -539,6 +542,16 @@ class Node(Protocol):
 
     def answer_probes_with(self, answer: AnswerProbe | None) -> None:
         """Sets the function that answers `probe_through` on this member, and cancels the calls of the previous one."""
+        ...
+
+    async def relay_through(
+        self, member: int, question: RelayQuestion, timeout_s: float
+    ) -> RelayReport | None:
+        """Asks a member to send a webhook's request. Returns None unless it reports in time that it arrived."""
+        ...
+
+    def relay_with(self, answer: AnswerRelay | None) -> None:
+        """Sets the function that answers `relay_through` on this member, and cancels the calls of the previous one."""
         ...
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:

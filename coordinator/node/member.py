@@ -36,7 +36,7 @@ from coordinator.node.health.load import Load
 from coordinator.node.health.monitor import HealthMonitor
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.interface import Alarm, AnswerProbe, MemberStatus
+from coordinator.node.interface import Alarm, AnswerProbe, AnswerRelay, MemberStatus
 from coordinator.node.messages import (
     OLDER,
     AdministrationReply,
@@ -55,6 +55,8 @@ from coordinator.node.messages import (
     ProgressQuestion,
     Published,
     Refused,
+    RelayQuestion,
+    RelayReport,
     SubscriberQuestion,
     SubscriberReport,
     Transfer,
@@ -616,6 +618,14 @@ class MemberNode:
 
     def answer_probes_with(self, answer: AnswerProbe | None) -> None:
         self._health.polls.answer_probes_with(answer)
+
+    async def relay_through(
+        self, member: int, question: RelayQuestion, timeout_s: float
+    ) -> RelayReport | None:
+        return await self._health.polls.ask_to_relay(member, question, timeout_s)
+
+    def relay_with(self, answer: AnswerRelay | None) -> None:
+        self._health.polls.relay_with(answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._health.polls.ask_for_figures(timeout_s)

@@ -191,6 +191,26 @@ class ProbeReport(msgspec.Struct, frozen=True, array_like=True):
     warned: bool
 
 
+class RelayQuestion(msgspec.Struct, frozen=True, array_like=True):
+    """Asks a member to send one request of a webhook, if it has the webhook's definition of `revision`."""
+
+    webhook: str
+    revision: int
+    id: str
+    body: bytes
+
+
+class RelayReport(msgspec.Struct, frozen=True, array_like=True):
+    """Replies to a `RelayQuestion` if the request has reached its target. The fields are those of `NotDelivered`."""
+
+    status: Annotated[int, msgspec.Meta(ge=0, le=999)]
+    error: str = ""
+    """Empty if the target has accepted the request."""
+    retry_after_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    timed_out: bool = False
+    dropped: bool = False
+
+
 class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Asks a member for its applied index, and for further facts that the fields select."""
 
@@ -207,6 +227,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
     probe: ProbeQuestion | None = None
     """If set, asks for a `ProbeReport`, too. Members of earlier releases ignore it, and reply without a report."""
+    relay: RelayQuestion | None = None
+    """Likewise for a `RelayReport`."""
 
 
 Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
@@ -371,6 +393,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     origin: str = ""
     """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
     probe: ProbeReport | None = None
+    relay: RelayReport | None = None
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -24,7 +24,7 @@ from coordinator.features.webhooks.definitions import (
 )
 from coordinator.features.webhooks.delivery import Delivery
 from coordinator.features.webhooks.metrics import WebhookMetrics
-from coordinator.features.webhooks.sender import Sender
+from coordinator.features.webhooks.relay import RelayingSender, relay_for_others
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.node.serving.feed import follow_prefix
@@ -61,6 +61,7 @@ class WebhookRunner:
         self._node = host.acting_as(SYSTEM).node
         self._resolver = resolver
         self._settings = settings.of(WebhookSettings)
+        self._timeout_s = self._settings.webhook_request_ms / 1000
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self._assignment = SlotAssignment(
@@ -77,6 +78,8 @@ class WebhookRunner:
         background.task("webhooks: hold slots", self._assignment.run)
         background.on_stop(self._end_deliveries)
         background.task("webhooks: follow definitions", self._follow)
+        relay = partial(relay_for_others, self._node, self._resolver, self._timeout_s)
+        background.task("webhooks: send for other members", relay)
 
     async def _end_deliveries(self) -> None:
         self._webhooks = {}
@@ -134,18 +137,11 @@ class WebhookRunner:
                 await asyncio.sleep(RETRY_S)
 
     def _delivery_of(self, webhook: Webhook) -> Delivery:
-        timeout_s = self._settings.webhook_request_ms / 1000
         return Delivery(
             webhook,
             read_progress(self._node.state, webhook),
             self._host.acting_as(webhook.owner).node,
-            Sender(
-                webhook.target,
-                webhook.signing_key,
-                self._resolver,
-                timeout_s,
-                self._node.clock.now_s,
-            ),
+            RelayingSender(self._node, webhook, self._resolver, self._timeout_s),
             self._save,
             self._pause,
             self._assignment.confirmed,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import errno
 import hashlib
 import hmac
 import time
@@ -24,7 +25,7 @@ from coordinator.checks.http_probe import explain
 from coordinator.checks.probes import one_line
 from coordinator.features.webhooks.definitions import Sent
 from coordinator.features.webhooks.requests import Request
-from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
+from coordinator.net.outbound.resolver import Address, Outside, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
 from coordinator_common.services.check_definitions import HttpTarget
 
@@ -50,6 +51,7 @@ class NotDelivered(Exception):
         *,
         timed_out: bool = False,
         dropped: bool = False,
+        unreached: bool = False,
     ) -> None:
         super().__init__(message)
         self.status = status
@@ -61,6 +63,8 @@ class NotDelivered(Exception):
         """Whether the request was sent but timed out, either on this node or as reported by status 408 or 504."""
         self.dropped = dropped
         """Whether the target was reached, but ended the connection without an answer."""
+        self.unreached = unreached
+        """Whether the target's host neither accepted nor refused a connection, so that the network may be at fault."""
 
     @property
     def may_be_size(self) -> bool:
@@ -162,10 +166,16 @@ class Sender:
             )
         except TimeoutError:
             raise NotDelivered(
-                f"no answer within {round(self._timeout_s, 2):g} s", timed_out=self._reached
+                f"no answer within {round(self._timeout_s, 2):g} s",
+                timed_out=self._reached,
+                unreached=not self._reached,
             ) from None
         except (Unreachable, NotRun) as error:
-            raise NotDelivered(one_line(str(error)), dropped=self._reached) from None
+            refused = getattr(error.__cause__, "errno", None) == errno.ECONNREFUSED
+            unreached = not (self._reached or refused or isinstance(error, Outside))
+            raise NotDelivered(
+                one_line(str(error)), dropped=self._reached, unreached=unreached
+            ) from None
 
     async def _post(self, dialer: Dialer, address: Address, id: str, body: bytes) -> int:
         """Posts to one address, and returns the 2xx status.

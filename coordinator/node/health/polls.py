@@ -2,7 +2,8 @@
 
 Every reply (`Progress`) contains the member's applied index and versions. A question can also ask for the member's
 *figures* (statistics for operators), its *vitals* (facts about its health), its periods of overload, or its
-*subscribers* (the clients that watch a service of the service catalog), or ask it to run a health check.
+*subscribers* (the clients that watch a service of the service catalog), or ask it to run a health check, or
+to send a request of a webhook.
 """
 
 from __future__ import annotations
@@ -11,14 +12,14 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 
 from msgspec.structs import replace
 
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
 from coordinator.node.health.load_reports import with_load
-from coordinator.node.interface import AnswerProbe, Node
+from coordinator.node.interface import AnswerProbe, AnswerRelay, Node
 from coordinator.node.messages import (
     MESSAGES_VERSION,
     Figures,
@@ -26,6 +27,8 @@ from coordinator.node.messages import (
     ProbeReport,
     Progress,
     ProgressQuestion,
+    RelayQuestion,
+    RelayReport,
     SubscriberQuestion,
     SubscriberReport,
     Vitals,
@@ -38,7 +41,7 @@ PROGRESS_TIMEOUT_S = 0.25
 REPORTS_MAX = 256
 """The maximum number of subscriber reports that are being made for other members. Further questions get no reply."""
 PROBES_MAX = 4096
-"""The maximum number of probes for other members that run or wait. Further questions get a reply without a report."""
+"""The maximum number of probes, and of webhook requests, for other members. Further questions get no report."""
 _PLAIN = ProgressQuestion(0)
 
 
@@ -84,6 +87,8 @@ class MemberPolls:
         self._reporting: set[asyncio.Task[None]] = set()
         self._answer_probe: AnswerProbe | None = None
         self._probing: set[asyncio.Task[None]] = set()
+        self._answer_relay: AnswerRelay | None = None
+        self._relaying: set[asyncio.Task[None]] = set()
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
         """Returns the applied index of this member, and of all others that reply in time."""
@@ -142,6 +147,20 @@ class MemberPolls:
         for task in self._probing:
             task.cancel()
 
+    async def ask_to_relay(
+        self, member: int, wanted: RelayQuestion, timeout_s: float
+    ) -> RelayReport | None:
+        """See `Node.relay_through`."""
+        self._number += 1
+        reply = await self._ask_one(member, ProgressQuestion(self._number, relay=wanted), timeout_s)
+        return None if reply is None else reply.relay
+
+    def relay_with(self, answer: AnswerRelay | None) -> None:
+        """See `Node.relay_with`."""
+        self._answer_relay = answer
+        for task in self._relaying:
+            task.cancel()
+
     async def _ask_one(
         self, member: int, question: ProgressQuestion, timeout_s: float
     ) -> Progress | None:
@@ -187,16 +206,26 @@ class MemberPolls:
             report = await answer(wanted)
             self._consensus.send(member, encode_message(replace(self.own(message), probe=report)))
 
+        async def relay(answer: AnswerRelay, wanted: RelayQuestion) -> None:
+            report = None
+            try:
+                report = await answer(wanted)
+            finally:  # A member that stops must not leave the other one waiting.
+                reply = replace(self.own(message), relay=report)
+                self._consensus.send(member, encode_message(reply))
+
+        def start(work: Coroutine[None, None, None], running: set[asyncio.Task[None]]) -> None:
+            running.add(task := self._loop.create_task(work))
+            task.add_done_callback(running.discard)
+
         if message.probe and self._answer_probe and len(self._probing) < PROBES_MAX:
-            task = self._loop.create_task(probe(self._answer_probe, message.probe))
-            self._probing.add(task)
-            task.add_done_callback(self._probing.discard)
+            start(probe(self._answer_probe, message.probe), self._probing)
+        elif message.relay and self._answer_relay and len(self._relaying) < PROBES_MAX:
+            start(relay(self._answer_relay, message.relay), self._relaying)
         elif message.subscribers is None:
             self._consensus.send(member, encode_message(self.own(message)))
         elif len(self._reporting) < REPORTS_MAX:
-            task = self._loop.create_task(reply(message.subscribers))
-            self._reporting.add(task)
-            task.add_done_callback(self._reporting.discard)
+            start(reply(message.subscribers), self._reporting)
 
     async def _with_subscribers(
         self, question: ProgressQuestion, wanted: SubscriberQuestion
