@@ -196,11 +196,11 @@ class Pool:
         """Whether the limit is reached."""
         return self.total >= self.limit
 
-    def take(self, user: str, *, spare: bool = False) -> None:
+    def take(self, user: str, *, spares: int = 0) -> None:
         """Takes one unit for a user. Raises RequestError if that exceeds the user's share or quota.
 
-        The caller must check separately that the total stays within the limit; see `full`. With `spare`, the unit may
-        be needed for a way out (`node/writes/way_out.py`), and may exceed the share by `SPARE_SHARE` of the limit.
+        The caller must check separately that the total stays within the limit; see `full`. A unit that may be needed
+        for a way out (`node/writes/way_out.py`) may exceed the share by `spares` times `SPARE_SHARE` of the limit.
         """
         shares, held = self._shares, self.held.get(user, 0)
         quota = shares.quotas.users.get(user) if self.resource == WATCHES else None
@@ -209,7 +209,7 @@ class Pool:
             shares.count_refusal(error, user)
             raise error
         if not user or self.total >= self._uncontested:
-            extra = int(SPARE_SHARE * self.limit) if spare and user else 0
+            extra = spares * int(SPARE_SHARE * self.limit) if user else 0
             shares.require(
                 self.resource, self.limit, self.total - extra, user, lambda: held - extra
             )

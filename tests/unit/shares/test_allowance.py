@@ -178,7 +178,8 @@ async def test_open_writes_are_bounded_and_refused_ones_use_up_no_quota():
 async def test_spare_calls_are_bounded():
     async with teams() as t:
         pool = t.node.shares.pool("streams", 1000)
-        assert await until_refused(lambda _: pool.take("ann", spare=True)) == 820
+        assert await until_refused(lambda _: pool.take("ann", spares=1)) == 820
+        assert await until_refused(lambda _: pool.take("ann", spares=2)) == 20
 
 
 async def test_stored_results_are_bounded():

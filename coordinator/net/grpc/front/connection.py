@@ -413,8 +413,9 @@ class FrontConnection(asyncio.Protocol):
             # Unary calls of anonymous clients are not limited, because logging in is such a call.
             if self._user or (self._user is None and not call.route.unary):
                 # Unary calls, keep-alives and pipelines may carry a way out, and their requests are not read yet.
-                spare = call.route.unary or call.route.urgent or call.route.name == "Run"
-                users.calls.take(self._user or "", spare=spare)
+                # Idle clients keep their streams open, so unary calls have further room of their own.
+                spares = 2 if call.route.unary else call.route.urgent or call.route.name == "Run"
+                users.calls.take(self._user or "", spares=spares)
                 call.holder = self._user or ""
         except RequestError as error:
             self.abort_call(call, status_of_error(error))
