@@ -108,7 +108,9 @@ def read_token(path: Path) -> str:
             content = file.read(8 * TOKEN_SIZE_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", error)
-        raise InvalidArgument(f"can't read the token file: {why}") from None
+        raise InvalidArgument(
+            f"can't read the token file ({TOKEN_FILE_VARIABLE} or argument): {why}"
+        ) from None
     text = content.decode(json.detect_encoding(content), "replace")
     return _checked(text, "the content of the token file")
 
