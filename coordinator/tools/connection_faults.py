@@ -136,8 +136,9 @@ class Probe(NamedTuple):
         cert, key = self._option("cert"), self._option("key")
         if tls.cert_file is None:
             return Fault(f"it requires a client certificate; give one with {cert} and {key}")
-        why = fault_of_own_certificate(tls)
-        return Fault(f"it does not accept the certificate in {cert}{why and f': {why}'}")
+        # A port for peers, or for another protocol, also closes the connection after the handshake.
+        why = fault_of_own_certificate(tls) or "check its authority, and the port"
+        return Fault(f"it does not accept the certificate in {cert}: {why}")
 
     def _option(self, file: str) -> str:
         return prefix_of(self.system) + file
