@@ -33,6 +33,15 @@ def keys_of(service: str) -> Selector:
     return with_prefix(ROOT if service == EVERY else ROOT + f"{service}/".encode())
 
 
+def require_some_write(user: UserNode, service: str) -> None:
+    """Raises RequestError if the user may write no key of a service, so that a registration need not be parsed.
+
+    The error names the right to register, which is narrower than the right to write all keys of the service.
+    """
+    if not user.rights.within(Access.WRITE, keys_of(service)):
+        user.require_some(Access.WRITE, with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode()))
+
+
 def _near(names: Sequence[str], part: Selector) -> Iterator[str]:
     """Yields each service in the sorted `names` whose keys might lie in the range `part`. The caller must check."""
     low = part.key[len(ROOT) :].decode("latin-1")

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 import structlog
 from aiohttp import hdrs, web
 
-from coordinator.access.user_catalog import keys_of
+from coordinator.access.user_catalog import require_some_write
 from coordinator.catalog import refreshes
 from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.instances import portable_id, portable_service
@@ -27,7 +27,7 @@ from coordinator.naming import is_loopback
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.plugins.interface import Caller, Host, Site, User
 from coordinator.state.commands import DeleteRange, Selector
-from coordinator.state.model import SYSTEM, Access
+from coordinator.state.model import SYSTEM
 
 PREFIX = "/eureka"
 
@@ -88,7 +88,7 @@ class EurekaApi:
                 dirty_ms = read_number("lastDirtyTimestamp", dirty) if dirty else 0
                 await leases.renew(node, app.upper(), id, dirty_ms, deadline)
             case "POST", "apps", app:
-                node.require_some(Access.WRITE, keys_of(portable_service(app.upper())))
+                require_some_write(node, portable_service(app.upper()))
                 report = read_report(
                     await _body_of(site, request), app.upper(), node.clock.now_ms()
                 )

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from coordinator.access.user_catalog import keys_of
+from coordinator.access.user_catalog import require_some_write
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors, is_successor
@@ -33,7 +33,7 @@ from coordinator.http_framework.catalog_reads import (
 from coordinator.http_framework.conditions import IF_MATCH
 from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.http_framework.values import Id, WriteRevision, session_of
-from coordinator.state.model import Access, KeyValue, signed_id
+from coordinator.state.model import KeyValue, signed_id
 
 UP = "up"
 """Requests may use this alias for the state `passing`."""
@@ -101,7 +101,7 @@ class Registered(Struct, kw_only=True):
 
 
 def may_change(node: UserNode, query: Which) -> None:
-    node.require_some(Access.WRITE, keys_of(query.service))
+    require_some_write(node, query.service)
 
 
 async def register(call: HttpCall, query: Which, body: Registration) -> Reply[Registered]:

@@ -201,7 +201,9 @@ async def test_users_see_and_change_only_their_services(eureka: Eureka) -> None:
     sessions = eureka.node.state.session_count
     for method, path in (("PUT", "a"), ("DELETE", "a"), ("PUT", "a/status?value=DOWN")):
         assert await eureka.status_of(method, f"apps/WEB/{path}") in (403, 404)
-    assert await eureka.status_of("POST", "apps/WEB", b"not parsed") == 403
+    for method, path in (("POST", "apps/WEB"), ("PUT", "/api/v1/services/web/b")):
+        refused = await eureka.ask(method, path, b"not parsed")
+        assert refused.status == 403 and b"--register web" in refused.body
     assert eureka.node.state.session_count == sessions
     assert await eureka.listed("status") == {"a": "UP"}
 
