@@ -19,6 +19,7 @@ from coordinator_common.dialing import connect
 
 CALL_S = 60.0
 IDENTIFY_S = 5.0
+CONNECT_S = 10.0
 SERVERS = "consul"
 """The service under which Consul lists its own servers. Every catalog has it."""
 _BUSY = ("leader", "try again", "rpc error", "too many", "rate limit")
@@ -69,7 +70,7 @@ class Answer(NamedTuple):
 
 
 class Api:
-    """A client for the Consul API of one cluster. It tries the endpoints in order."""
+    """A client for the Consul API of one cluster. It tries the endpoints in order, and the failed ones last."""
 
     def __init__(
         self,
@@ -90,11 +91,18 @@ class Api:
     def identify(self) -> Identity:
         """Returns the cluster's identity. Raises StoreError if the endpoints belong to several clusters."""
         for endpoint in self._endpoints:
-            with contextlib.suppress(OSError, http.client.HTTPException):
+            try:
                 self._check(endpoint)
+            except (OSError, http.client.HTTPException):
+                self._try_last(endpoint)
         if not any(map(any, self._identities.values())):
             self._diagnose()
         return max(self._identities.values(), key=any, default=Identity())
+
+    def _try_last(self, endpoint: str) -> None:
+        """Moves an endpoint to the end, so that later requests don't wait for it while another one answers."""
+        # The list is replaced, because callers are iterating over it.
+        self._endpoints = sorted(self._endpoints, key=lambda each: each == endpoint)
 
     def _check(self, endpoint: str) -> None:
         """Checks, before an endpoint's first use, that it belongs to the same cluster as the other endpoints.
@@ -128,6 +136,7 @@ class Api:
                 response, content = self._exchange(endpoint, method, path, data, CALL_S)
             except (OSError, http.client.HTTPException) as error:
                 why = str(error) or type(error).__name__
+                self._try_last(endpoint)
                 continue
             self._reached = True
             status, index = response.status, response.getheader("X-Consul-Index", "")
@@ -153,18 +162,21 @@ class Api:
     def _exchange(
         self, endpoint: str, method: str, path: str, data: bytes | None, timeout_s: float
     ) -> tuple[http.client.HTTPResponse, bytes]:
+        connect_s = min(timeout_s, CONNECT_S)
         connection = (
             http.client.HTTPConnection(endpoint, timeout=timeout_s)
             if self._tls is None
             else http.client.HTTPSConnection(endpoint, timeout=timeout_s, context=self._tls)
         )
         try:
-            connection.sock = connect(connection.host, connection.port, timeout_s)
-            connection.sock.settimeout(timeout_s)
+            # A paused server accepts connections, but does not complete a TLS handshake.
+            connection.sock = connect(connection.host, connection.port, connect_s)
+            connection.sock.settimeout(connect_s)
             if self._tls is not None:
                 connection.sock = self._tls.wrap_socket(
                     connection.sock, server_hostname=self._server_name or connection.host
                 )
+            connection.sock.settimeout(timeout_s)
             connection.request(method, f"/v1/{path}", data, self._headers)
             response = connection.getresponse()
             return response, response.read()

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from coordinator.tools import connection_faults
 from coordinator.tools.bridge.command import bridge_consul
 from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe
+from coordinator.tools.migration import consul_api
 from coordinator.tools.migration.command import export_consul, import_consul, side
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.tls_options import tls_for
@@ -88,6 +89,19 @@ def test_a_silent_server_is_waited_for(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         (fault,) = Probe("it", HTTP, None).faults([f"127.0.0.1:{silent.getsockname()[1]}"])
     assert "silent" in fault.text and not fault.lasting
+
+
+def test_an_endpoint_that_has_failed_is_tried_last(monkeypatch):
+    for name in "CALL_S", "IDENTIFY_S":
+        monkeypatch.setattr(consul_api, name, 1)
+    with socket.create_server(("127.0.0.1", 0)) as paused, refusing() as (working, _):
+        api = consul_api.Api("it", [f"127.0.0.1:{paused.getsockname()[1]}", working], None, {})
+        for _ in range(3):
+            assert api.optional("kv/a") is None
+        paused.setblocking(False)
+        paused.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            paused.accept()
 
 
 @pytest.mark.parametrize(
