@@ -87,7 +87,7 @@ spec:
       labels:
         app.kubernetes.io/name: coordinator
       annotations:
-        checksum/pod: c84bcef21b664b77aed029172f6b97229e76b98f1f9cfa9f686fcfcba1795655
+        checksum/pod: fba911512f22e49cc2364717212816dfd0338018c118a5f4912c7cd5c9c5dae0
     spec:
       automountServiceAccountToken: false
       # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
@@ -156,8 +156,11 @@ spec:
                   - -c
                   - |
                     import json, subprocess, time
-                    status = subprocess.run(["coordctl", "--timeout=2", "status", "-o", "json"], capture_output=True)
-                    members = [] if status.returncode else json.loads(status.stdout)["members"]
+                    try:
+                        status = subprocess.check_output(["coordctl", "--timeout=2", "status", "-o", "json"], timeout=10)
+                        members = json.loads(status)["members"]
+                    except subprocess.SubprocessError:
+                        members = []
                     time.sleep(max([5] + [30 - each.get("uptime_s", 0) for each in members]))
           # A node with much data takes a while to recover.
           startupProbe:

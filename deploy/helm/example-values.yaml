@@ -25,7 +25,7 @@ extraObjects:
           securityContext: {runAsNonRoot: true, fsGroup: 10001}
           containers:
             - name: shop
-              image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+              image: '{{ (include "coordinator.image" . | fromYaml).image }}'
               command: [coordctl, register, shop, --address=$(POD_IP), --port=8000, --check-http=/, --]
               # Python's file server stands for your program.
               args: [python, -m, http.server, --directory=/srv, "8000"]

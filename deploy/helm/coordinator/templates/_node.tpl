@@ -93,8 +93,11 @@
                   - -c
                   - |
                     import json, subprocess, time
-                    status = subprocess.run(["coordctl", "--timeout=2", "status", "-o", "json"], capture_output=True)
-                    members = [] if status.returncode else json.loads(status.stdout)["members"]
+                    try:
+                        status = subprocess.check_output(["coordctl", "--timeout=2", "status", "-o", "json"], timeout=10)
+                        members = json.loads(status)["members"]
+                    except subprocess.SubprocessError:
+                        members = []
                     time.sleep(max([5] + [{{ .Values.dnsCacheSeconds }} - each.get("uptime_s", 0) for each in members]))
           {{- end }}
           {{- if not .Values.paused }}
