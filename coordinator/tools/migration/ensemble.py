@@ -32,7 +32,10 @@ _LOST = (
     exceptions.SessionMovedError,
     KazooTimeoutError,
 )
-_NO_IMPORT = "refuses the import: turn on zookeeper_import, or give a --user with the role root"
+_NO_IMPORT = (
+    "refuses the import: give the --cert of a user with the role root, or such a --user if the certificate names no "
+    "user. While authentication is off, turn on zookeeper_import"
+)
 
 
 class Znode(NamedTuple):
