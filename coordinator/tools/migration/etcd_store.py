@@ -28,6 +28,8 @@ IDENTIFY_S = 3.0
 RETRY_TIMEOUT_S = 30.0
 """How long a call is retried after its first failure, at one endpoint after the other."""
 RETRY_S = 0.5
+PING_MS = 10_000
+"""The interval and the timeout of pings. By default, etcd disconnects a client that pings more often than every 5 s."""
 PAGE_KEYS = 500
 PAGE_SIZE_BYTES_MAX = 256 * 1024 * 1024
 """The maximum size of a reply. If a page exceeds it, the page is requested again with fewer keys."""
@@ -74,6 +76,11 @@ class Store:
             ("grpc.max_reconnect_backoff_ms", 1000),
             # A watch that gRPC itself repeats, because it began just as a member stopped, can hang for ever.
             ("grpc.enable_retries", 0),
+            # Without pings, a watch can't tell a silent member from keys that don't change.
+            ("grpc.keepalive_time_ms", PING_MS),
+            ("grpc.keepalive_timeout_ms", PING_MS),
+            ("grpc.http2.ping_timeout_ms", PING_MS),
+            ("grpc.http2.max_pings_without_data", 0),
         )
         if encryption and encryption.server_name:
             override = "grpc.ssl_target_name_override", encryption.server_name

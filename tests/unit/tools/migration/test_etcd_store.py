@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from asyncio import to_thread
 from contextlib import closing
 
@@ -27,6 +28,32 @@ async def test_another_endpoint_is_used_if_one_fails(stores) -> None:
         await to_thread(store.write, put(b"a"))
     with closing(Store("it", [NOWHERE, stores[0].address])) as store:
         assert (await to_thread(next, store.follow(*ALL, 2)))[0].kv.key == b"a"
+
+
+async def test_a_watch_leaves_an_endpoint_that_falls_silent(stores, monkeypatch) -> None:
+    monkeypatch.setattr(etcd_store, "PING_MS", 1000)
+    etcd, silent, writers = stores[0], False, []
+
+    async def copy(reader, writer):
+        writers.append(writer)
+        while data := await reader.read(65536):
+            writer.write(b"" if silent else data)
+
+    async def forward(reader, writer):
+        host, port = etcd.address.split(":")
+        back, onward = await asyncio.open_connection(host, port)
+        await asyncio.gather(copy(reader, onward), copy(back, writer), return_exceptions=True)
+
+    async with await asyncio.start_server(forward, "127.0.0.1") as proxy:
+        first = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        with closing(Store("it", [first, etcd.address])) as store:
+            events = store.follow(*ALL, 2)
+            for key in b"a", b"b":
+                await etcd.put(key)
+                assert (await asyncio.wait_for(to_thread(next, events), 30))[0].kv.key == key
+                silent = True
+        for writer in writers:
+            writer.close()
 
 
 def test_no_endpoint_replies(monkeypatch) -> None:
