@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pytest import ExitCode
 
-from tests.support import last_test
+from tests.support import progress_record
 
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 360
@@ -90,7 +90,7 @@ class Run(NamedTuple):
 
     status: int | None
     last_test: str
-    """The record of tests/support/last_test.py."""
+    """The record of tests/support/progress_record.py."""
     stdout: str = ""
     stderr: str = ""
 
@@ -128,14 +128,14 @@ def _applied(mutation: Mutation, folder: Path) -> Iterator[None]:
 
 def _run_tests(folder: Path, timeout_s: float, *selection: str) -> Run:
     command = [sys.executable, "-m", "pytest", "-q", "-x", f"--timeout={timeout_s}", "--tb=line"]
-    command += ["--hypothesis-profile=mutations", "-p", "tests.support.last_test"]
+    command += ["--hypothesis-profile=mutations", "-p", "tests.support.progress_record"]
     command += ["-p", "no:cacheprovider", "-p", "no:xdist", *selection]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     # The virtual environment points to the repository. PYTHONPATH makes the tests, and the processes that they start,
     # import the mutated copy instead.
     environment["PYTHONPATH"] = f"{folder}{os.pathsep}{folder / 'client'}"
-    (record := folder / last_test.FILE.relative_to(ROOT)).write_text("")
+    (record := folder / progress_record.FILE.relative_to(ROOT)).write_text("")
     try:
         result = subprocess.run(
             command, cwd=folder, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S
