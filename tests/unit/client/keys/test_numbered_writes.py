@@ -259,10 +259,7 @@ async def test_a_pause_longer_than_the_ttl_is_detected_before_sending(
 async def test_a_session_that_can_not_be_opened_leaves_the_write_unsent(
     ledger: Ledger, client: aio.Client
 ) -> None:
-    full = failing(Status.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED", applied="no")
-    ledger.open_answers += [full, *[say.no_leader] * 9, say.silent]
-    with pytest.raises(LimitExceeded):
-        await client.put("/a")
+    ledger.open_answers += [*[say.no_leader] * 9, say.silent]
     with pytest.raises(Unavailable):
         await client.put("/a", timeout_s=0.2)
     ledger.open_answers = type(ledger.open_answers)([say.silent])
@@ -271,6 +268,15 @@ async def test_a_session_that_can_not_be_opened_leaves_the_write_unsent(
     assert not ledger.puts
     await client.put("/a")
     assert ledger.puts == [("/a", 1, 1, 1)]
+
+
+async def test_a_write_has_no_number_while_there_is_no_room_for_a_session(
+    ledger: Ledger, client: aio.Client
+) -> None:
+    ledger.open_answers.append(failing(Status.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED", applied="no"))
+    await client.put("/a")
+    await client.put("/b")
+    assert ledger.puts == [("/a", 0, 0, 0), ("/b", 1, 1, 1)]
 
 
 async def test_the_next_write_opens_the_session_if_one_gives_up(
