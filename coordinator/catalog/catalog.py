@@ -207,10 +207,13 @@ class Catalog:
         longest = nsmallest(FAILED_SERVICES_MAX, down, since.__getitem__)
         return (
             *(
-                FailedService(name=name, cause=dead[name].cause)
+                FailedService(name=self.display_name(name), cause=dead[name].cause)
                 for name in islice(dead, FAILED_SERVICES_MAX)
             ),
-            *(FailedService(name=name, down_s=monotonic() - since[name]) for name in longest),
+            *(
+                FailedService(name=self.display_name(name), down_s=monotonic() - since[name])
+                for name in longest
+            ),
         )
 
     def service(self, name: str) -> tuple[Instance, ...]:

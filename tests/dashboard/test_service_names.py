@@ -79,6 +79,11 @@ def test_commands(fleet, command, names):
     assert all(name in printed for name in names) and not HASHES.search(printed), printed
 
 
+def test_doctor(fleet):
+    printed = fleet("doctor", code=1)
+    assert f"dismiss '{DEAD}'" in printed and not HASHES.search(printed), printed
+
+
 def test_the_table_is_aligned_and_its_names_are_accepted(fleet):
     header, *rows = fleet("services").splitlines()
     for row in rows:

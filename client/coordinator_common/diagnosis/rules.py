@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -470,19 +471,20 @@ def _tightness(tight: TightLimit) -> str:
 
 def _services(case: _Case) -> _Found:
     for each in case.cluster.failed_services:
+        argument = "-- " * each.name.startswith("-") + shlex.quote(each.name)
         if each.cause:
             yield (
                 "warning",
                 "",
                 f"The service {each.name} has lost all its instances ({each.cause.replace('_', '-')}).",
-                f"Start its programs. If it is not meant to return, run `coordctl dismiss {each.name}`.",
+                f"Start its programs. If it is not meant to return, run `coordctl dismiss {argument}`.",
             )
         else:
             yield (
                 "info" if each.down_s < LASTING_S else "warning",
                 "",
                 f"The service {each.name} has had no healthy instance for {_duration(each.down_s)}.",
-                f"`coordctl services {each.name}` shows their states. Repair or restart their programs.",
+                f"`coordctl services {argument}` shows their states. Repair or restart their programs.",
             )
 
 
