@@ -209,7 +209,9 @@ class Pool:
             shares.count_refusal(error, user)
             raise error
         if not user or self.total >= self._uncontested:
-            extra = spares * int(SPARE_SHARE * self.limit) if user else 0
+            spare = int(SPARE_SHARE * self.limit) if user else 0
+            # Near the limit there is only one spare, because two users could otherwise take everything.
+            extra = spare * (spares if self.limit - self.total > spare // 2 else min(spares, 1))
             shares.require(
                 self.resource, self.limit, self.total - extra, user, lambda: held - extra
             )

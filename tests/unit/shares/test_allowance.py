@@ -180,6 +180,9 @@ async def test_spare_calls_are_bounded():
         pool = t.node.shares.pool("streams", 1000)
         assert await until_refused(lambda _: pool.take("ann", spares=1)) == 820
         assert await until_refused(lambda _: pool.take("ann", spares=2)) == 20
+        # Two users leave room for a third, such as the operator.
+        assert await until_refused(lambda _: pool.take("bob", spares=2)) == 150
+        assert not pool.full
 
 
 async def test_stored_results_are_bounded():
