@@ -149,7 +149,7 @@ class Encryption:
                 self._refusals.clear()
             shown = parse_pem(pem)
             if self.has_revocations and len(shown) < pem.count(b"-----BEGIN"):
-                # The certificate that can't be read may be a revoked one, so the others must not stand in for it.
+                # An unreadable certificate may be a revoked one, so the whole chain is treated as unreadable.
                 shown = []
             self._refusals[key] = self._current.admission.refusal_of_shown(
                 shown, dates=second is not None

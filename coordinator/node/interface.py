@@ -547,7 +547,7 @@ class Node(Protocol):
     async def relay_through(
         self, member: int, question: RelayQuestion, timeout_s: float
     ) -> RelayReport | None:
-        """Asks a member to send a webhook's request. Returns None unless it reports in time that it arrived."""
+        """Asks a member to send a webhook's request. Returns None if it gets no connection, or replies too late."""
         ...
 
     def relay_with(self, answer: AnswerRelay | None) -> None:

@@ -210,7 +210,7 @@ class Pool:
             raise error
         if not user or self.total >= self._uncontested:
             spare = int(SPARE_SHARE * self.limit) if user else 0
-            # Near the limit there is only one spare, because two users could otherwise take everything.
+            # Near the limit, a user may exceed its share by only one `spare`, so that two users can't fill the pool.
             extra = spare * (spares if self.limit - self.total > spare // 2 else min(spares, 1))
             shares.require(
                 self.resource, self.limit, self.total - extra, user, lambda: held - extra

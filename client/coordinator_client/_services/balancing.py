@@ -498,7 +498,7 @@ class Balancer(forks.Checked):
         return self._candidates
 
     def _adopt(self, present: Sequence[Instance]) -> None:
-        """Takes a new list of instances, and stops avoiding those about which it has good news."""
+        """Takes a new list of instances, and stops avoiding those that the registry shows as recovered."""
         self._seen, before = present, self._by_identity
         self._healthy = usable(filter(self._accepts, present))
         self._by_identity = {_identity(each): each for each in self._healthy}
@@ -509,7 +509,7 @@ class Balancer(forks.Checked):
                 if record.outstanding:
                     self._records[identity] = _Record(record.outstanding)
             elif _has_recovered(old, new):
-                # The news may be a mere update, so one more failure ejects the instance again, as after an ejection.
+                # A changed registration does not prove a recovery, so the count of failures in a row is kept.
                 self._records[identity] = _Record(record.outstanding, record.failures)
 
     def _record(self, instance: Instance) -> _Record:

@@ -58,7 +58,7 @@ class RelayingSender(Sender):
         peers = [m.peer.id for m in node.members() if m.connected and m.peer.id != node.member.id]
         if not peers:
             return None
-        # The member may need one timeout for its lookup and one for the request, which the next one must not overtake.
+        # Wait out the member's DNS lookup and its request, so that a retry can't overtake that request.
         wait_s = 2.5 * self._timeout_s
         return await node.relay_through(peers[self._turn % len(peers)], question, wait_s)
 

@@ -41,7 +41,7 @@ PROGRESS_TIMEOUT_S = 0.25
 REPORTS_MAX = 256
 """The maximum number of subscriber reports that are being made for other members. Further questions get no reply."""
 PROBES_MAX = 4096
-"""The maximum number of probes, and of webhook requests, for other members. Further questions get no report."""
+"""How many health checks, and how many webhook requests, this member runs for others at once. It declines more."""
 _PLAIN = ProgressQuestion(0)
 
 
