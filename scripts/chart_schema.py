@@ -57,6 +57,7 @@ BY_KEY: dict[str, Schema] = {
     "dnsCacheSeconds": {"type": "integer", "minimum": 0, "maximum": 3600},
     "existingSecretLayout": {"enum": ["perNode", "shared"]},
     "extraHosts": array(text(rf"(\*\.)?{DNS_NAME}|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*")),
+    "extraObjects": array({"type": ["object", "string"]}),
     # Other charts share these values, so they may have any form.
     "global": OBJECT,
     "hosts": array(text(rf"(\*\.)?{DNS_NAME}")),

@@ -126,6 +126,12 @@ def test_wrong_values_are_refused(values, message):
     assert done.returncode and message in done.stderr
 
 
+def test_extra_objects_are_templates_as_objects_and_as_strings():
+    first = {"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "{{ .Release.Name }}-a"}}
+    second = "kind: ConfigMap\napiVersion: v1\nmetadata: {name: b{{ .Values.replicaCount }}}"
+    assert {"ConfigMap/coordinator-a", "ConfigMap/b3"} < render(extraObjects=[first, second]).keys()
+
+
 def test_settings_arrive_as_given_and_restart_the_pods():
     text = '/a: "b" #\n{{ .Release }} $(NAMESPACE) \\ é'
     objects = render(

@@ -6,12 +6,14 @@ import base64
 import json
 import os
 import re
+import shutil
+import signal
 import ssl
 import subprocess
 import sys
 import tempfile
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -63,7 +65,7 @@ class Release:
 
     def __init__(self, api, folder, stack):
         self.api, self.stored, self.folder, self.stack = api, api.stored, folder, stack
-        self.env = PATH.copy()
+        self.env, self.nodes = PATH.copy(), {}
         self.ports = [
             dict(zip((2379, 2380, 2381, 8500, 8600), find_free_ports(5), strict=True))
             for _ in range(3)
@@ -72,16 +74,36 @@ class Release:
     def prepare(self, **values):
         """Runs the Job, and returns its error message, which is empty if it succeeds."""
         self.objects = render(**values)
-        return self._run("Job/coordinator-prepare", "Role/coordinator-prepare", patience_s=0)
+        with self._run("Job/coordinator-prepare", "Role/coordinator-prepare", patience_s=0) as run:
+            job, _ = run
+            _, message = job.communicate()
+        assert bool(job.returncode) == bool(message) and "Traceback" not in message
+        return message
 
-    def set_up_users(self, **values):
-        """Runs the Job, and then two rounds of the Deployment for users."""
+    @contextmanager
+    def keeping_users(self, **values):
+        """Runs the Job, and then the Deployment for users. Provides a function that awaits a whole round of it."""
         assert not self.prepare(**values)
         self.stored["deployments/coordinator-users"] = {"spec": {}}
         for each in self.objects.values():
             if each["kind"] == "Secret":
                 self.stored.setdefault(f"secrets/{each['metadata']['name']}", each)
-        assert not self._run("Deployment/coordinator-users", "Role/coordinator-users.space")
+        with self._run("Deployment/coordinator-users", "Role/coordinator-users.space") as run:
+            program, folder = run
+
+            def next_round():
+                # The first round that ends may have begun before this call.
+                for _ in range(2):
+                    (folder / "applied").unlink(missing_ok=True)
+                    wait_until(lambda: (folder / "applied").exists() or program.poll(), 60)
+                    assert program.poll() is None, program.stderr.read()
+
+            next_round()
+            yield next_round
+
+    def set_up_users(self, **values):
+        with self.keeping_users(**values):
+            pass
 
     def apply(self, states, **values):
         """Stores a StatefulSet with its claims and pods. Each pod is `R`eady, `d`own or `p`ending."""
@@ -104,30 +126,41 @@ class Release:
     def authority(self):
         return Authority(self.file(ADMIN, "ca.pem"), self.file(ADMIN, "ca.key"))
 
+    @contextmanager
     def _run(self, owner, role, **here):
+        """Provides the process of a container, and its working directory."""
         self.api.rules = self.objects[role]["rules"]
         (job,) = pod(self.objects, owner)["containers"]
-        command = [
-            word.replace("while true", "for once in 1").replace("sleep 300", ":")
-            for word in job["command"]
-        ]
+        command = [word.replace("ROUND_S = 30", "ROUND_S = 0.1") for word in job["command"]]
         here |= {"account_folder": str(self.folder), "endpoint": f"localhost:{self.ports[0][2379]}"}
-        port = str(self.api.server_port)
-        done = subprocess.run(
+        folder, port = Path(tempfile.mkdtemp(dir=self.folder)), str(self.api.server_port)
+        with subprocess.Popen(
             [*command, json.dumps(json.loads(*job["args"]) | here)],
-            cwd=tempfile.mkdtemp(dir=self.folder),
+            cwd=folder,
             env=self.env
             | {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port},
-            capture_output=True,
+            stderr=subprocess.PIPE,
             text=True,
-        )
-        assert bool(done.returncode) == bool(done.stderr) and "Traceback" not in done.stderr
-        return done.stderr
+            start_new_session=True,
+        ) as process:
+            try:
+                yield process, folder
+            finally:
+                if process.poll() is None:
+                    os.killpg(process.pid, signal.SIGKILL)
 
     def mount(self, secret, folder):
         folder.mkdir(parents=True)
         for name, content in self.stored[secret]["data"].items():
             (folder / name).write_bytes(base64.b64decode(content))
+
+    def client(self, secret, *files):
+        folder = Path(tempfile.mkdtemp(dir=self.folder)) / "files"
+        self.mount(secret, folder)
+        tls = Tls(*(str(folder / name) for name in files))
+        return self.stack.enter_context(
+            connect([f"localhost:{self.ports[0][2379]}"], tls=tls, timeout_s=60)
+        )
 
     def start(self, number):
         """Starts a node, and returns its environment."""
@@ -150,6 +183,7 @@ class Release:
             env[key] = f"{root}{value}" if value[0] == "/" else address.sub(on_loopback, value)
         node = self.stack.enter_context(subprocess.Popen(["coordinator", "serve"], env=env | PATH))
         self.stack.callback(node.kill)
+        self.nodes[number] = node
         return env | PATH
 
 
@@ -318,14 +352,6 @@ def test_a_wrong_grant_changes_nothing(release):
 @pytest.mark.full
 @pytest.mark.parametrize("image", ["current", releases.V0_6_0])
 def test_users_have_exactly_their_declared_rights_and_keep_their_data(release, tmp_path, image):
-    def client(secret, *files):
-        folder = Path(tempfile.mkdtemp(dir=tmp_path)) / "files"
-        release.mount(secret, folder)
-        tls = Tls(*(str(folder / name) for name in files))
-        return release.stack.enter_context(
-            connect([f"localhost:{release.ports[0][2379]}"], tls=tls, timeout_s=60)
-        )
-
     def declare(**grants):
         release.set_up_users(
             replicaCount=1, users={user: {"grants": grants[user]} for user in grants}
@@ -336,11 +362,12 @@ def test_users_have_exactly_their_declared_rights_and_keep_their_data(release, t
         release.env |= releases.environment(source)
     assert not release.prepare(replicaCount=1)
     release.start(0)
-    root = client(ADMIN, "ca.pem", "user-root.pem", "user-root.key")
+    root = release.client(ADMIN, "ca.pem", "user-root.pem", "user-root.key")
     root.add_role("by-hand")
     declare(shop=["--app shop", "read '/a $(b)'", "write '/a $(b)'"], bank=["--discover-all"])
     secret = "secrets/coordinator-user-shop"
-    shop, issued = client(secret, "ca.crt", "tls.crt", "tls.key"), release.file(secret, "tls.crt")
+    shop = release.client(secret, "ca.crt", "tls.crt", "tls.key")
+    issued = release.file(secret, "tls.crt")
     root.grant_role("shop", "by-hand")
     for key in ("/shop/a", "/a $(b)"):
         assert shop.put(key, "1") and shop.get(key)
@@ -369,3 +396,32 @@ def test_users_have_exactly_their_declared_rights_and_keep_their_data(release, t
 
     assert not release.prepare(replicaCount=1)
     assert root.get_user("shop").roles == ("by-hand",) and root.get("/shop/a")
+
+
+@pytest.mark.full
+def test_users_return_after_a_loss_but_not_after_a_removal(release, tmp_path):
+    secret = "secrets/coordinator-user-shop"
+
+    def shop():
+        return release.client(secret, "ca.crt", "tls.crt", "tls.key")
+
+    assert not release.prepare(replicaCount=1)
+    release.start(0)
+    users = {"shop": {"grants": ["--app shop"]}}
+    with release.keeping_users(replicaCount=1, users=users) as next_round:
+        # `helm upgrade --force-replace` puts the chart's empty Secret in place of the filled one.
+        release.stored[secret] = release.objects["Secret/coordinator-user-shop"]
+        next_round()
+        assert shop().put("/shop/a", "1")
+
+        release.nodes[0].kill()
+        release.nodes[0].wait()
+        shutil.rmtree(tmp_path / "coordinator-0")
+        release.start(0)
+        next_round()
+        assert shop().get("/shop/a") is None
+
+        root = release.client(ADMIN, "ca.pem", "user-root.pem", "user-root.key")
+        root.delete_role("chart:shop")
+        next_round()
+        assert "chart:shop" not in root.roles()

@@ -365,6 +365,14 @@ def one_values_file(admin):
     assert " passing" in admin.run(INSTALL_EXAMPLE)
     assert admin.run("kubectl -n shop get pods -o jsonpath={..restartCount}") == "0"
     inside = "kubectl -n shop exec deployment/shop -- coordctl --timeout 60"
+    # The Secret is filled again after Helm has emptied it, and the rights return after the node has lost its data.
+    admin.run(f"{CHANGE} --force-replace --server-side=false")
+    admin.wait(
+        "kubectl -n shop get secret coordinator-user-shop -o jsonpath={.data} | grep tls.key"
+    )
+    admin.run(f"{inside} put /shop/lost 1")
+    admin.kubectl(f"delete --wait=false pvc/data-{PODS[0]} pod/{PODS[0]}")
+    admin.wait(f'keys=$({inside} get /shop/ --prefix); test -z "$keys"')
     admin.run(f"{inside} put /shop/kept 1\n{FETCH_FILES}{CONNECT}")
     assert "permission denied" in admin.paste(f"{inside} put /other 1").stderr
     with admin.writing():

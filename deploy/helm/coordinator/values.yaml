@@ -35,6 +35,7 @@ updateStrategy: {type: RollingUpdate}
 #   shop: {grants: [--app shop, read /shared/ --prefix], namespaces: [shop]}
 users: {}
 # These objects, such as an application, are installed with the release. Their strings may contain templates.
+# An entry may also be one string of YAML.
 extraObjects: []
 
 # The data quota is derived from the memory limit, which must be at least 512Mi. Kubernetes also uses the limit as the

@@ -217,9 +217,13 @@ def prepare_users(plan: Release) -> None:
         if plan.credentials and not deployed and plan.source == "chart":
             users.authority_of(plan)
         elif deployed and not plan.credentials:
-            users.set_rights(plan)
+            with users.connect_as_root(plan) as client:
+                users.set_rights(client, plan)
     except (CoordinatorError, ConfigError) as error:
-        advice = f". To leave the users their rights, delete the Deployment {name}" * bool(deployed)
+        advice = (
+            ". The last user can be removed only while the nodes run, so end a pause in an upgrade of its own. "
+            f"To leave the users their rights instead, delete the Deployment {name}"
+        ) * bool(deployed)
         raise ConfigError(f"`users` and `ingress` can't be changed: {error}{advice}") from None
 
 

@@ -1,8 +1,8 @@
 """Gives the users of the chart's values their rights, and then fills their Secrets.
 
 The chart owns the roles whose names begin with `chart:`. It changes no other role, and deletes neither users nor keys.
-The rights are set only with the second argument `rights`, so that the later rounds, which renew certificates, never
-undo a removal.
+The rights are set at the start, and again for each new cluster, such as a node that has started with an empty volume.
+The other rounds leave them alone, so that they never undo a removal by the Job.
 """
 
 import json
@@ -25,6 +25,7 @@ from coordinator_client import Access, Client, Tls, connect, errors
 
 ROLE_PREFIX = "chart:"
 RETRY_S = 2
+ROUND_S = 30
 
 
 @click.command(add_help_option=False)
@@ -80,22 +81,21 @@ def connect_as_root(plan: Plan) -> Client:
     return connect_with(plan, issued.certificate, issued.key)
 
 
-def set_rights(plan: Plan) -> None:
+def set_rights(client: Client, plan: Plan) -> None:
     """Makes the chart's roles equal to the declared grants. If they already are, nothing is written."""
-    with connect_as_root(plan) as client:
-        users, roles = client.users(), client.roles()
-        for role in roles:
-            if role.startswith(ROLE_PREFIX) and role.removeprefix(ROLE_PREFIX) not in plan.grants:
-                client.delete_role(role)
-                print(f"Deleted the role {role}.")
-        for user, lines in plan.grants.items():
-            if (role := ROLE_PREFIX + user) not in roles:
-                client.add_role(role)
-            set_permissions(client, role, parse_grants(user, lines))
-            if user not in users:
-                client.add_user(user)
-            if role not in client.get_user(user).roles:
-                client.grant_role(user, role)
+    users, roles = client.users(), client.roles()
+    for role in roles:
+        if role.startswith(ROLE_PREFIX) and role.removeprefix(ROLE_PREFIX) not in plan.grants:
+            client.delete_role(role)
+            print(f"Deleted the role {role}.")
+    for user, lines in plan.grants.items():
+        if (role := ROLE_PREFIX + user) not in roles:
+            client.add_role(role)
+        set_permissions(client, role, parse_grants(user, lines))
+        if user not in users:
+            client.add_user(user)
+        if role not in client.get_user(user).roles:
+            client.grant_role(user, role)
 
 
 def set_permissions(client: Client, role: str, grants: Chosen) -> None:
@@ -108,39 +108,46 @@ def set_permissions(client: Client, role: str, grants: Chosen) -> None:
         client.revoke_permission(role, key, range_end=end or None)
 
 
-def fill_secret(plan: Plan, namespace: str, secret: str, name: str) -> None:
-    kubernetes = plan.kubernetes(namespace)
-    files = kubernetes.download(secret) | {"ca.crt": trusted(plan)}
-    if plan.source == "certManager":
-        files |= read(plan, f"{plan.name}-issued-{name}", "tls.crt", "tls.key")
-    else:
-        keep_valid(authority_of(plan), files, "tls.crt", name)
-    kubernetes.upload(secret, files)
+def fill_secrets(plan: Plan) -> list[str]:
+    """Fills all Secrets that it can, and returns a message for each of the others."""
+    authorities, failures = trusted(plan), []
+    authority = None if plan.source == "certManager" else authority_of(plan)
+    for each in plan.credentials:
+        kubernetes, secret, name = plan.kubernetes(each["namespace"]), each["secret"], each["name"]
+        try:
+            files = kubernetes.download(secret) | {"ca.crt": authorities}
+            if authority:
+                keep_valid(authority, files, "tls.crt", name)
+            else:
+                files |= read(plan, f"{plan.name}-issued-{name}", "tls.crt", "tls.key")
+            kubernetes.upload(secret, files)
+        except ConfigError as error:
+            failures.append(
+                f"The Secret {secret} in the namespace {kubernetes.namespace} can't be filled. "
+                f"If that namespace was deleted, remove it from `users`. {error}"
+            )
+    return failures
 
 
-def main(plan: Plan, *, rights: bool) -> None:
+def main(plan: Plan) -> None:
     """Waits for the nodes and their Secrets, which are installed at the same time as this program."""
+    cluster_id = None
     while True:
         try:
             # This also proves that the nodes accept the authority, before it replaces any certificate.
             with connect_as_root(plan) as client:
-                client.auth_status()
-            if rights:
-                set_rights(plan)
-            break
+                if (found := client.status().cluster_id) != cluster_id:
+                    set_rights(client, plan)
+                    cluster_id = found
+            if failures := fill_secrets(plan):
+                sys.exit("\n".join(failures))
         except (errors.CoordinatorError, ConfigError) as error:
             print(f"The users can't be set up yet: {error}")
             time.sleep(RETRY_S)
-    # A namespace that has been deleted must not keep the others from getting their certificates.
-    failures = []
-    for each in plan.credentials:
-        try:
-            fill_secret(plan, **each)
-        except ConfigError as error:
-            failures.append(str(error))
-    if failures:
-        sys.exit("\n".join(failures))
+        else:
+            Path("applied").touch()
+            time.sleep(ROUND_S)
 
 
 if __name__ == "__main__":
-    main(Plan(**json.loads(sys.argv[1])), rights="rights" in sys.argv[2:])
+    main(Plan(**json.loads(sys.argv[1])))

@@ -1,5 +1,5 @@
 {{- include "coordinator.completeValues" . -}}
 {{- range .Values.extraObjects }}
 ---
-{{ tpl (toYaml .) $ }}
+{{ tpl (kindIs "string" . | ternary . (toYaml .)) $ }}
 {{- end }}

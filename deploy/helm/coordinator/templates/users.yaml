@@ -4,12 +4,7 @@ wait for applications of the same release, which wait for their Secrets. */}}
 {{- define "coordinator.usersScript" -}}
 trap exit TERM
 rm -f applied
-python3 -u users.py "$1" rights & wait $!
-touch applied
-while true; do
-    sleep 300 & wait $!
-    python3 -u users.py "$1" & wait $!
-done
+python3 -u users.py "$1" & wait $!
 {{- end }}
 {{- $plan := include "coordinator.plan" . | fromYaml }}
 {{- if $plan.credentials }}
