@@ -449,13 +449,6 @@ def test_one_module_splits_addresses() -> None:
     report(complain_about_copies(pattern, allowed, "use coordinator_common/addresses.py"))
 
 
-IMPORTS_OF_TEST_FILES = {
-    "tests/containers/test_podman.py": {"tests.containers.test_files"},
-    "tests/kubernetes/test_manual.py": {"tests.containers.test_chart", "tests.test_docs"},
-}
-"""The exceptions to the next test. Add none."""
-
-
 def test_nothing_imports_from_a_test_file() -> None:
     report(
         [
@@ -463,6 +456,5 @@ def test_nothing_imports_from_a_test_file() -> None:
             for source in sources()
             for line, imported in source.imports
             if re.match(r"tests(\.\w+)*\.test_", imported)
-            and not includes(IMPORTS_OF_TEST_FILES.get(source.name, set()), imported)
         ]
     )

@@ -1,4 +1,4 @@
-"""Renders the Helm chart."""
+"""Renders the Helm chart, and reads the manifests that are generated from it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,36 @@ import subprocess
 
 import yaml
 
+from scripts.environment import ROOT
 from scripts.manifests import CHART, HELM, IMAGE
 from tests.clients.packages import need
+
+ON = {"enabled": True}
+PLACEMENT = {
+    "imagePullSecrets": [{"name": "pull"}],
+    "nodeSelector": {"fast": "true"},
+    "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+    "priorityClassName": "high",
+}
+EVERYTHING = {
+    **PLACEMENT,
+    **dict.fromkeys(("agent", "podMonitor", "prometheusRule"), ON),
+    "replicaCount": 5,
+    "clusterDomain": "corp.example",
+    "commonLabels": {"team": "1"},
+    "gateways": dict.fromkeys(("consul", "zookeeper", "eureka", "redis", "dns"), ON),
+    "networkPolicy": ON | {"clients": [{"podSelector": {}}]},
+    "service": {"type": "LoadBalancer", "annotations": {"internal": "true"}},
+    "storage": {"data": {"storageClass": "ssd"}, "backups": {"storageClass": "-"}},
+    "tls": {"certManager": ON, "extraHosts": ["192.0.2.1", "outer.example"]},
+    "ingress": ON | {"hosts": ["dashboard.example"], "className": "nginx"},
+    "users": {"shop": {"grants": ["--app shop"]}},
+    "extraEnv": [{"name": "TZ", "value": "UTC"}],
+    "extraVolumes": [{"name": "more", "emptyDir": {}}],
+    "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+}
+"""Values that turn on every part of the chart."""
+MANIFESTS = (ROOT / "deploy/kubernetes.yaml").read_text()
 
 
 def helm(*words, values):
@@ -36,3 +64,7 @@ def render(release="coordinator", *options, **values):
 
 def pod(objects, owner="StatefulSet/coordinator"):
     return objects[owner]["spec"]["template"]["spec"]
+
+
+def manifest(kind, text=MANIFESTS):
+    return next(each for each in yaml.safe_load_all(text) if each["kind"] == kind)

@@ -13,37 +13,13 @@ from coordinator.settings.load import all_settings
 from scripts import manifests
 from scripts.environment import ROOT
 from tests.clients.packages import need
-from tests.containers.chart import by_name, helm, pod, render
+from tests.containers.chart import EVERYTHING, ON, PLACEMENT, by_name, helm, pod, render
 
 pytestmark = pytest.mark.ci
 
 MIB = 2**20
-ON = {"enabled": True}
 NODES, JOB = "StatefulSet/coordinator", "Job/coordinator-prepare"
 AGENTS, USERS = "DaemonSet/coordinator-agent", "Deployment/coordinator-users"
-PLACEMENT = {
-    "imagePullSecrets": [{"name": "pull"}],
-    "nodeSelector": {"fast": "true"},
-    "tolerations": [{"key": "dedicated", "operator": "Exists"}],
-    "priorityClassName": "high",
-}
-EVERYTHING = {
-    **PLACEMENT,
-    **dict.fromkeys(("agent", "podMonitor", "prometheusRule"), ON),
-    "replicaCount": 5,
-    "clusterDomain": "corp.example",
-    "commonLabels": {"team": "1"},
-    "gateways": dict.fromkeys(("consul", "zookeeper", "eureka", "redis", "dns"), ON),
-    "networkPolicy": ON | {"clients": [{"podSelector": {}}]},
-    "service": {"type": "LoadBalancer", "annotations": {"internal": "true"}},
-    "storage": {"data": {"storageClass": "ssd"}, "backups": {"storageClass": "-"}},
-    "tls": {"certManager": ON, "extraHosts": ["192.0.2.1", "outer.example"]},
-    "ingress": ON | {"hosts": ["dashboard.example"], "className": "nginx"},
-    "users": {"shop": {"grants": ["--app shop"]}},
-    "extraEnv": [{"name": "TZ", "value": "UTC"}],
-    "extraVolumes": [{"name": "more", "emptyDir": {}}],
-    "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
-}
 
 
 @pytest.fixture(scope="module")

@@ -16,13 +16,8 @@ from packaging.utils import canonicalize_name
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from scripts.environment import ROOT
+from tests.containers.chart import MANIFESTS, manifest
 from tests.support.doc_blocks import read_blocks
-
-MANIFESTS = (ROOT / "deploy/kubernetes.yaml").read_text()
-
-
-def manifest(kind, text=MANIFESTS):
-    return next(each for each in yaml.safe_load_all(text) if each["kind"] == kind)
 
 
 def pins():

@@ -11,8 +11,8 @@ import pytest
 
 from scripts.environment import ROOT
 from tests.clients.packages import need
+from tests.containers.chart import manifest
 from tests.containers.podman import started
-from tests.containers.test_files import manifest
 from tests.support.doc_blocks import read_blocks
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]

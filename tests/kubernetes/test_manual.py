@@ -10,13 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from scripts.environment import ROOT
+from tests.containers.chart import EVERYTHING
 from tests.containers.engine import output
-from tests.containers.test_chart import EVERYTHING
 from tests.faults.releases import V0_6_0
 from tests.kubernetes.administrator import NODES, OUTAGE, Administrator, with_image
 from tests.parts import history
 from tests.support.doc_blocks import read_blocks, script_of
-from tests.test_docs import BLOCKS
+from tests.support.manual_blocks import BLOCKS
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(2400)]
 
