@@ -372,7 +372,7 @@ def one_values_file(admin):
     )
     admin.run(f"{inside} put /shop/lost 1")
     admin.kubectl(f"delete --wait=false pvc/data-{PODS[0]} pod/{PODS[0]}")
-    admin.wait(f'keys=$({inside} get /shop/ --prefix); test -z "$keys"')
+    admin.wait(f"{inside} get /shop/ --prefix 2>&1 | grep 'no key starts'")
     admin.run(f"{inside} put /shop/kept 1\n{FETCH_FILES}{CONNECT}")
     assert "permission denied" in admin.paste(f"{inside} put /other 1").stderr
     with admin.writing():
@@ -389,7 +389,7 @@ def ingress_and_optional_certificates(admin):
         "echo secret-of-ann | coordctl user add ann --password-file -; coordctl user grant ann root"
     )
 
-    def status(options, path="api/v1/services"):
+    def status(options, path="api/v1/services/canary"):
         curl = "curl -s -o /dev/null -w '%{http_code}' --cacert certs/ca.pem -H 'Host: dashboard.example'"
         return admin.paste(
             f"{curl} {options} https://coordinator.coordinator.svc:2379/{path}"
@@ -489,6 +489,9 @@ with connect(timeout_s=60) as client:
             and admin.run("coordctl get /large/ --prefix --keys-only").count("/large/") == count
         )
         admin.run("coordctl --timeout 60 snapshot save full.snapshot")
+        # The application changes its registration at the end, which needs space.
+        admin.run("coordctl --timeout 60 del /large/ --prefix")
+        admin.wait("coordctl put /small 1")
     admin.wait_for_voters(3)
     assert admin.kubectl(f"get pods {NODES} -o jsonpath={{..restartCount}}") == "0 0 0"
 
