@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from typing import Any
 
 import grpc
@@ -355,3 +356,26 @@ async def test_a_disconnected_client_leaves_no_watches(api: Api) -> None:
     assert api.node.watch_count == 1
     client.call.cancel()
     await gone(api)
+
+
+async def test_requests_without_ids_are_answered_in_their_order(api: Api) -> None:
+    await put(api, "/a")
+    kinds = {
+        "linearizable": {},
+        "resumed": {"start_revision": 2},
+        "local": {"local": True},
+        "refused": {"start_revision": -1},
+    }
+    for order in itertools.permutations(kinds):
+        client = Client(api)
+        await client.create(selector=key("/b"), min_revision=api.node.state.revision + 1)
+        for kind in order:
+            await client.create(selector=key("/b"), **kinds[kind])
+        # A request with an id waits for none of them.
+        await client.create(watch_id=99, selector=key("/b"))
+        assert (await client.next()).watch_id == 99
+        await put(api, "/a")
+        answers = [await client.next() for _ in range(5)]
+        assert [each.watch_id for each in answers] == [1, 2, 3, 4, 5]
+        assert answers[1 + order.index("refused")].HasField("canceled")
+        await client.done()
