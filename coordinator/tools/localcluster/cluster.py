@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 NODES_DEFAULT = 3
 BASE_PORT_DEFAULT = 2379
 READY_TIMEOUT_S = 30.0
+"""How long an election may take after the nodes have loaded."""
+LOAD_TIMEOUT_S = 180.0
+"""How long a node may take until it answers. At the first start, Python compiles all modules."""
 POLL_S = 0.05
 LOG_TAIL_LINES = 5
 
@@ -200,8 +203,9 @@ class LocalCluster:
 
     def wait_leader(self, between: Callable[[], None] = lambda: None) -> str:
         """Returns the leader's name once every running node knows it. Calls `between` before each poll of the nodes."""
-        deadline = time.monotonic() + READY_TIMEOUT_S
         with self.probe() as probe:
+            self._wait_loaded(probe, self.nodes, between)
+            deadline = time.monotonic() + READY_TIMEOUT_S
             while True:
                 between()
                 running = [node for node in self.nodes if node.pid is not None]
@@ -218,10 +222,11 @@ class LocalCluster:
                 time.sleep(POLL_S)
 
     def wait_serving(self, node: Node) -> None:
-        deadline = time.monotonic() + READY_TIMEOUT_S
         running = sum(o.pid is not None and not self.is_paused(o) for o in self.nodes)
         majority = running > len(self.nodes) / 2
         with self.probe() as probe:
+            self._wait_loaded(probe, [node], lambda: None)
+            deadline = time.monotonic() + READY_TIMEOUT_S
             # Without a majority there is no leader to wait for.
             while (status := probe.status(node.client)) is None or (
                 majority and not status.leader_id
@@ -233,6 +238,25 @@ class LocalCluster:
                         f" see {node.log}"
                     )
                 time.sleep(POLL_S)
+
+    def _wait_loaded(
+        self, probe: Probe, nodes: Sequence[Node], between: Callable[[], None]
+    ) -> None:
+        """Waits until each running node has answered once. Calls `between` before each poll."""
+        deadline = time.monotonic() + LOAD_TIMEOUT_S
+        loading = {node.name for node in nodes}
+        while loading:
+            between()
+            running = [node for node in self.nodes if node.pid is not None and node.name in loading]
+            for node in running:
+                self._require_running(node)
+            loading = {node.name for node in running if probe.status(node.client) is None}
+            if loading and time.monotonic() > deadline:
+                raise ClusterError(
+                    f"{', '.join(sorted(loading))} ran for {LOAD_TIMEOUT_S:.0f} seconds without answering; the machine "
+                    f"may be too busy. The logs are in {self.folder.path}"
+                )
+            time.sleep(POLL_S if loading else 0)
 
     def _plan(self, count: int | None, base_port: int | None) -> list[Node]:
         if not self.folder.exists:

@@ -1,8 +1,12 @@
-"""The operations on a local cluster find a node by its name, also after another node was forgotten."""
+"""The operations on a local cluster find a node by its name, and wait for nodes that load slowly."""
 
 from __future__ import annotations
 
+import math
+import os
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -52,3 +56,28 @@ def test_the_only_node_cannot_be_forgotten(without_n1: LocalCluster) -> None:
     with pytest.raises(ClusterError, match="n3 is the only node"):
         without_n1.forget(3)
     assert [node.name for node in without_n1.nodes] == ["n3"]
+
+
+@pytest.mark.parametrize("wait", ["wait_leader", "wait_serving"])
+@pytest.mark.parametrize(
+    ("answers_s", "leads_s", "error"),
+    [(100, 120, None), (100, math.inf, "within 30 seconds"), (math.inf, math.inf, "too busy")],
+)
+def test_the_time_for_loading_does_not_count_as_an_election(
+    without_n1: LocalCluster, monkeypatch, wait, answers_s, leads_s, error
+) -> None:
+    clock = Mock(now=0.0, monotonic=lambda: clock.now)
+    clock.sleep = lambda _: setattr(clock, "now", clock.now + 1)
+    probe = Mock(
+        status=lambda _: Mock(leader_id=clock.now > leads_s) if clock.now > answers_s else None,
+        leader=lambda _: "n2" if clock.now > leads_s else None,
+    )
+    monkeypatch.setattr("coordinator.tools.localcluster.cluster.time", clock)
+    monkeypatch.setattr(without_n1, "probe", lambda: nullcontext(probe))
+    for name in ("_ended", "is_paused"):
+        monkeypatch.setattr(without_n1, name, lambda _: False)
+    for node in without_n1.nodes:
+        node.pid = os.getpid()
+    with pytest.raises(ClusterError, match=error) if error else nullcontext():
+        getattr(without_n1, wait)(*without_n1.nodes[: wait == "wait_serving"])
+    assert clock.now > 100
