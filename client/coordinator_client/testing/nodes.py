@@ -218,7 +218,6 @@ class Nodes(Sequence[Node]):
                 for node in self._nodes:
                     node.start()
                 self.wait_ready()
-                self._check_identities()
                 return self
             except NodeError as error:
                 self.close()
@@ -232,6 +231,7 @@ class Nodes(Sequence[Node]):
         with self.connect() as client:
             while time.monotonic() < deadline:
                 with contextlib.suppress(CoordinatorError):
+                    self._check_identity(client)
                     for member in client.members():
                         for node in self._nodes:
                             if member.leader and node.name == member.name and node.answers:
@@ -251,13 +251,14 @@ class Nodes(Sequence[Node]):
     def clear(self) -> None:
         """Closes all sessions and deletes all keys. The revision is not reset."""
         with self.connect(timeout_s=START_TIMEOUT_S) as client:
+            self._check_identity(client)
             for session in client.sessions():
                 with contextlib.suppress(SessionNotFound):
                     client.close_session(session.id)
             client.delete("", prefix=True)
 
     def wait_ready(self) -> None:
-        """Waits until every node answers."""
+        """Waits until every node answers. Raises NodeError if another cluster has taken a node's port."""
         deadline = time.monotonic() + START_TIMEOUT_S
         for node in self._nodes:
             with connect(node.endpoint, timeout_s=1.0) as client:
@@ -266,6 +267,7 @@ class Nodes(Sequence[Node]):
                         other.check()
                     try:
                         client.get("/")
+                        self._check_identity(client)
                         node.check()
                         break
                     except CoordinatorError as error:
@@ -290,19 +292,13 @@ class Nodes(Sequence[Node]):
     ) -> None:
         self.close()
 
-    def _check_identities(self) -> None:
-        """Raises NodeError if a node of another cluster, such as that of a parallel test, answers at an endpoint."""
-        for node in self._nodes:
-            try:
-                with connect(node.endpoint, timeout_s=START_TIMEOUT_S) as client:
-                    peers = [member.peer_address for member in client.members()]
-            except CoordinatorError as error:
-                node.check()
-                raise NodeError(f"{node.name} does not serve: {error}") from error
-            if node.peer not in peers:
-                raise NodeError(
-                    f"{node.name} can't listen on {node.endpoint}: another cluster answers there"
-                )
+    def _check_identity(self, client: Client) -> None:
+        """Raises NodeError if another cluster, such as that of a parallel test, answers at the client's endpoint."""
+        peers = {member.peer_address for member in client.members()}
+        if peers.isdisjoint(node.peer for node in self._nodes):
+            raise NodeError(
+                f"a node can't listen on {client.endpoint}: another cluster answers there"
+            )
 
     def _plan(self, attempt: int) -> None:
         folder = self._folder / f"attempt-{attempt}" if attempt > 1 else self._folder

@@ -98,3 +98,18 @@ def test_another_cluster_that_takes_a_chosen_port_is_not_used(tmp_path, monkeypa
         )
         with Nodes(tmp_path / "own", 1) as own:
             assert own.endpoints != other.endpoints
+
+
+@pytest.mark.ci
+def test_another_cluster_on_a_freed_port_is_left_alone(tmp_path: Path, monkeypatch) -> None:
+    shared, *peers = find_free_ports(3)
+    draws = iter([shared, each] for each in peers)
+    monkeypatch.setattr("coordinator_client.testing.nodes.find_free_ports", lambda _: next(draws))
+    with Nodes(tmp_path / "a", 1) as first:
+        first[0].kill()
+        with Nodes(tmp_path / "b", 1) as second, second.connect(timeout_s=20) as client:
+            client.put("/mine")
+            for step in (first.clear, first.recover, first.wait_ready, first.start, first.leader):
+                with pytest.raises(NodeError, match="can't listen"):
+                    step()
+            assert client.get("/mine")
