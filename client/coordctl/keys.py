@@ -491,6 +491,8 @@ def watch(
     author: bool,
 ) -> None:
     """Prints changes of a key as they happen, until interrupted."""
+    if key.endswith(b"/") and not prefix:
+        click.echo("watching this one key: add --prefix for the keys below it", err=True)
     seen = 0
     with (
         options().connect() as client,

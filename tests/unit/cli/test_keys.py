@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import pytest
 
@@ -136,6 +136,15 @@ def test_keys_and_values_need_not_be_utf_8(coordctl: Coordctl) -> None:
     assert coordctl.json("ls", strange)["path_base64"] == "L2v/"
     assert client.calls[1][1] == (b"/k\xff", b"\xfe")
     assert {arguments[0] for _, arguments, _ in client.calls} == {b"/k\xff"}
+
+
+@pytest.mark.parametrize(
+    ("words", "hinted"), [("/x/", True), ("/x/ --prefix", False), ("/x", False)]
+)
+def test_watch_hints_at_a_forgotten_prefix(coordctl: Coordctl, words: str, hinted: bool) -> None:
+    coordctl.client.answers["watch"] = lambda key, **options: nullcontext([])
+    done = coordctl.run("watch", *words.split())
+    assert (done.stdout, "add --prefix" in done.stderr) == ("", hinted)
 
 
 def test_watch_escapes_control_characters(coordctl: Coordctl) -> None:
