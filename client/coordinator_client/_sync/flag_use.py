@@ -9,6 +9,7 @@ from coordinator_client import errors
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import Access, KeyValue
 from coordinator_client._process import forks, signals
+from coordinator_client._process.shared_names import SharedNames
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.own_rights import own_rights
 from coordinator_client._transport import io_sync as io
@@ -26,11 +27,15 @@ JOIN_TIMEOUT_S = 10.0
 
 
 class UseReporter:
-    """A background worker that stores when each flag was last evaluated, unless a recent time is already stored."""
+    """A background worker that stores when each flag was last evaluated, unless a recent time is already stored.
+
+    It also reports for the process's forks, because a child that runs one job ends without closing anything.
+    """
 
     def __init__(self, keys: KeySpace, table: FlagTable[KeyValue]) -> None:
         self._keys = keys
         self._table = table
+        self._evaluated = table.evaluated = SharedNames()
         self._stop = io.Flag()
         self._worker: io.Worker | None = None
         forks.register(self)
@@ -59,12 +64,12 @@ class UseReporter:
             pause_s = PERIOD_S
 
     def _report(self) -> None:
-        evaluated, self._table.evaluated = self._table.evaluated, set()
+        evaluated = self._evaluated.take(list(self._table.flags))
         if not evaluated:
             return
         try:
             rights = own_rights(self._keys._connection, TIMEOUT_S)
-            keys = {name: use.PREFIX + encode_name(name) for name in evaluated.copy()}
+            keys = {name: use.PREFIX + encode_name(name) for name in evaluated}
             names = {name for name, key in keys.items() if rights.allow(Access.WRITE, key)}
             if names and rights.allow(Access.READ, use.ROOT, prefix=True):
                 self._renew(names, use.ROOT, prefix=True)

@@ -104,7 +104,8 @@ class FlagTable(Generic[RecordT]):
         """Returns the value of a flag for a user, whose id may also be a number or a UUID."""
         flag = self.flags.get(key)
         if flag is not None:
-            self.evaluated.add(key)
+            if key not in self.evaluated:
+                self.evaluated.add(key)
             if user.__class__ is not str:
                 user = user_id(user)
             return flag.evaluate(user, attributes)
