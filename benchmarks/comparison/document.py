@@ -223,7 +223,7 @@ def write_pages(results: Results, units: Mapping[str, str], facts: list[str], ro
 
 
 def write_crashes(runs: Sequence[Run], root: Path) -> None:
-    """Replaces the table of crashed programs in the pages below the root of the project."""
+    """Replaces the table of crashed programs in the manual below the root of the project."""
     runs = [run for run in runs if CRASHED in run.samples]
     samples = joined(runs, [CRASHED])[CRASHED]
     versions = {name: version for run in runs for name, version in run.versions.items()}
@@ -243,7 +243,6 @@ def write_crashes(runs: Sequence[Run], root: Path) -> None:
         f"the median of {KILLS} crashes in each round,\nwith the lowest and the highest of the {rounds} rounds."
     )
     machine = "\n".join(f"- {fact}" for fact in runs[0].conditions.machine)
-    _replace(root / "README.md", BEGIN_CRASHES, ["\n".join(lines), caption])
     _replace(
         root / "docs/operate/performance.md", BEGIN_CRASHES, ["\n".join(lines), caption, machine]
     )

@@ -196,11 +196,10 @@ def test_crashed_programs_are_published_alone_with_their_own_run(rounds, tmp_pat
     with pytest.raises(ValueError, match="on coordinator has 2"):
         check_writable(runs[:2], [])
     others = f"{BEGIN}other rows\n{END}"
-    pages = tmp_path / "README.md", tmp_path / "docs/operate/performance.md"
-    for page in pages:
-        page.parent.mkdir(parents=True, exist_ok=True)
-        page.write_text(BEGIN_CRASHES + END + others)
+    page = tmp_path / "docs/operate/performance.md"
+    page.parent.mkdir(parents=True)
+    page.write_text(BEGIN_CRASHES + END + others)
     write_crashes(runs, tmp_path)
-    for text in (page.read_text() for page in pages):
-        assert text.endswith(END + others) and text.count("200 (100-400)") == 4
-        assert "2026-02-02, `make bench ARGS='--workloads crashed --rounds 3'`" in text
+    text = page.read_text()
+    assert text.endswith(END + others) and text.count("200 (100-400)") == 4
+    assert "2026-02-02, `make bench ARGS='--workloads crashed --rounds 3'`" in text
