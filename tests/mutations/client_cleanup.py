@@ -44,7 +44,7 @@ MUTATIONS = [
     of_client(
         "an-unused-stream-is-replaced",
         "_async/keepalive",
-        "self._leave_node(io.now_s(), spread=True)",
+        "self._leave_node(io.now_s(), None, spread=True)",
         "pass",
         COPIES,
     ),

@@ -132,7 +132,7 @@ class World:
     def note_overtaken(self, endpoint, since_s, answer_s, elected) -> None:
         self.overtaken.append((endpoint, elected))
 
-    def leave(self, endpoint: str, began_s: float | None = None) -> None:
+    def leave(self, endpoint: str, began_s: float | None = None, *, cause=None) -> None:
         self.node = (int(endpoint) + 1) % 3
 
     async def start(self) -> None:

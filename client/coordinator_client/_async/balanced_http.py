@@ -106,7 +106,7 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
         ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
         hash_key: str | None = None,
         retries: int = 3,
-        retry_s: float = 10.0,
+        retry_s: float | None = None,
     ) -> None:
         self._view = view
         self._host = validation.text(host, "host").lower()
@@ -114,7 +114,7 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
         self._port = port
         self._hash_key = hash_key
         self._retries = validation.whole(retries, "retries")
-        self._retry_s = validation.wait(retry_s, "retry_s")
+        self._retry_s = None if retry_s is None else validation.wait(retry_s, "retry_s")
         self._accepts = accepting(tag, zone)
         self._balancer = Balancer(self._list, policy, ejection=ejection, clock=io.now_s)
         self._seen: Sequence[Instance] | None = None
@@ -222,7 +222,7 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
             )
             response.extensions["instance"] = exchange.call.instance
             if response.status_code >= 500:
-                exchange.blame()
+                exchange.blame(f"status {response.status_code}")
             assert isinstance(response.stream, httpx.AsyncByteStream)
             body = response.stream = _Body(response.stream, exchange)
             if repeatable and _is_small(response):
@@ -344,8 +344,9 @@ class _Exchange:
         self.returned = False
         """Whether the attempt is over, so that only the rest of a streamed response can still fail."""
 
-    def blame(self) -> None:
+    def blame(self, cause: str) -> None:
         """Reports a failure to the balancer."""
+        self.call._cause = cause
         self.call.done(False if self.counts else None)
 
     def pause(self) -> None:
@@ -359,7 +360,8 @@ class _Exchange:
             return
         self._ended = True
         if isinstance(error, httpx.TransportError) and blames_instance(error):
-            self.blame()
+            # Only the message about a failed connection can't quote the request or its response.
+            self.blame(repr(error) if never_sent(error) else type(error).__name__)
             # In these cases, no retry can show that the request was at fault.
             if self.returned or never_sent(error):
                 self.pause()

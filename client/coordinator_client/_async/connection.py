@@ -33,6 +33,7 @@ from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks, isolation
 from coordinator_client._process.clock import Liveness
+from coordinator_client._process.outage_log import NodeOutages
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.credentials import Credentials
@@ -43,6 +44,7 @@ from coordinator_client._transport.failures import (
     NODE_TIMEOUT_S_MIN,
     RETRY_TIME_S_MIN,
     TLS_MISMATCH,
+    UNANSWERED,
     Backoff,
     CallFailed,
     Code,
@@ -52,6 +54,7 @@ from coordinator_client._transport.failures import (
     decide,
     error_of,
     is_busy,
+    is_planned,
     most_helpful,
 )
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
@@ -128,6 +131,7 @@ class Connection:
         """The endpoints at which `find_tls_fault` has found no TLS problem. They are not probed again."""
         self.advice = ReconnectAdvice()
         self.selector = EndpointSelector(self.endpoints, shuffle, self.advice)
+        self._outages = NodeOutages(self.endpoints)
         self._call_count, self._counted_since_s = 0, io.now_s()
         self._tidy_at_s = 0.0
         self._settling = SingleFlight()
@@ -260,7 +264,7 @@ class Connection:
                     self.selector.direct = True
                     self._link(silent).give_up()
                     if led:
-                        self.leave(silent)
+                        self.leave(silent, cause=UNANSWERED)
                         self.note_overtaken(silent, since_s, io.now_s() - since_s, elected=True)
             except CallFailed:
                 continue
@@ -274,16 +278,27 @@ class Connection:
         return self._closed.is_set()
 
     @io.shielded
-    def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
+    def leave(
+        self,
+        endpoint: str,
+        began_s: float | None = None,
+        timeout_s: float = 0.0,
+        *,
+        cause: Failure | None = None,
+    ) -> None:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
         `began_s` is the time at which the failed call or stream began; None means that a new connection would not help.
         `timeout_s` is the timeout of the failed call. The timeout for making a new connection is capped at the longest
-        of `timeout_s`, the client's timeout and `CONNECT_TIMEOUT_S`.
+        of `timeout_s`, the client's timeout and `CONNECT_TIMEOUT_S`. With a `cause`, the loss of the node is logged.
         """
         with self._mutex:
             now_s = io.now_s()
             self.selector.note_failure(endpoint, now_s)
+            # Streams also end when their token expires, which says nothing about the node.
+            if cause and cause.code is not Code.UNAUTHENTICATED and not self.closed:
+                why = explain(cause.message) or cause.code.name
+                self._outages.lose(endpoint, now_s, why, planned=is_planned(cause))
             link = self._links.get(endpoint)
             if began_s is None or link is None or self.closed:
                 return
@@ -291,6 +306,12 @@ class Connection:
                 self._watch_streams.pop(endpoint, None)
         if connect_s:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
+
+    def note_answer(self, endpoint: str) -> None:
+        """Called when a node has served a call or started a stream, which may end an outage."""
+        if endpoint in self._outages.awaited:
+            with self._mutex:
+                self._outages.note_answer(endpoint, io.now_s())
 
     def redial(self, began_s: float) -> None:
         """Gives new streams a new connection if there is only one endpoint, as a load balancer may pick another node.
@@ -309,6 +330,7 @@ class Connection:
         """Called when a member has answered a keep-alive, which shows that the member and the connection work."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
+        self.note_answer(endpoint)
         if self.advice.expects_delays:
             self._reconnects.forget_failures()
         if self.keep_alives.held_back:
@@ -576,7 +598,7 @@ class Connection:
             attempts += 1
             decision = decide(failure, safe=safe)
             if decision is not Decision.RAISE:
-                self.leave(endpoint, None if is_busy(failure) else sent_s, timeout_s)
+                self.leave(endpoint, None if is_busy(failure) else sent_s, timeout_s, cause=failure)
             if decision in (Decision.RAISE, Decision.LEAVE) or (
                 decision is Decision.RETRY_FEW and attempts >= DEFECT_ATTEMPTS_MAX
             ):
@@ -647,6 +669,7 @@ class Connection:
         reply = await self._call_as_user(endpoint, method, request, timeout_s, safe=safe)
         cluster_id: int = reply.header.cluster_id  # type: ignore[attr-defined]  # every reply has the field
         if cluster_id == self.cluster.id:
+            self.note_answer(endpoint)
             return reply
         try:
             accepted = await self.cluster.accept(endpoint, cluster_id)
@@ -656,6 +679,7 @@ class Connection:
             raise CallFailed(io.CANCELED) from closed
         if not accepted:
             raise self._of_another_cluster(endpoint)
+        self.note_answer(endpoint)
         return reply
 
     def _of_another_cluster(self, endpoint: str) -> CallFailed:

@@ -27,7 +27,7 @@ def http_transport(
     ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
     hash_key: str | None = None,
     retries: int = 3,
-    retry_s: float = 10.0,
+    retry_s: float | None = None,
     verify: ssl.SSLContext | bool = True,
     http1: bool = True,
     http2: bool = False,
@@ -41,7 +41,8 @@ def http_transport(
     of their main port. `hash_key` is the header whose value a ConsistentHash policy hashes.
 
     If an instance may already have processed a failed request, the request is retried only if it is idempotent, and at
-    most `retries` times. No retry begins later than `retry_s` seconds after the start of the request.
+    most `retries` times. No retry begins later than `retry_s` seconds after the start of the request. Without
+    `retry_s`, that is 10 seconds, of which a request waits for instances at most for its `pool` timeout of httpx.
 
     `verify`, `http1`, `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each instance.
 

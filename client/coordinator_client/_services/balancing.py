@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import operator
 import random
 import threading
 import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from numbers import Number
 from types import TracebackType
 from typing import Protocol, Self
 from uuid import UUID
 
 from coordinator_client._process import forks
+from coordinator_client._process.outage_log import Outage
 from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
@@ -92,34 +94,35 @@ class RoundRobin:
 
 
 class Weighted:
-    """Chooses each instance in proportion to its weight, evenly interleaved (smooth weighted round robin).
+    """Chooses each instance in proportion to its weight, evenly interleaved (earliest deadline first).
 
-    An instance with weight 0 is only chosen if all instances have weight 0.
+    An instance with weight 0 is only chosen if all instances have weight 0. The cycle begins at a random point, so
+    that programs which make only one call also follow the weights together.
     """
 
     def __init__(self) -> None:
-        self._credit: dict[str, int] = {}
+        self._left: dict[str, float] = {}
+        """The fraction of its interval that each instance still waits. The interval is the inverse of the weight."""
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """Lets a forked child begin at a point of its own; see `forks`."""
+        self._left = {}
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """Returns one of the instances in `among`. `Policy.choose` describes the arguments."""
-        weights = [_weight(instance) for instance in among]
-        total = sum(weights)
-        if not total:
-            weights, total = [1] * len(among), len(among)
-        # Each call adds every instance's weight to its credit, and the instance with the most credit is chosen. Earlier
-        # credit may have built up under other weights, or beside instances that are gone. So it is clamped to plus or
-        # minus the total weight, and dropped for instances with weight 0.
-        credit = {
-            instance.id: max(-total, min(self._credit.get(instance.id, 0), total)) + weight
-            for instance, weight in zip(among, weights, strict=True)
-            if weight
+        among = [each for each in among if _weight(each)] or among
+        weights = [_weight(each) or 1 for each in among]
+        known = self._left or {random.choices(among, weights)[0].id: 0.0}
+        left = [known[each.id] if each.id in known else random.random() for each in among]
+        waits = list(map(operator.truediv, left, weights))
+        wait = min(waits)
+        chosen = among[waits.index(wait)]
+        self._left = {
+            each.id: fraction - wait * weight
+            for each, fraction, weight in zip(among, left, weights, strict=True)
         }
-        chosen = max(
-            (instance for instance in among if instance.id in credit),
-            key=lambda instance: credit[instance.id],
-        )
-        credit[chosen.id] -= total
-        self._credit = credit
+        self._left[chosen.id] = 1.0
         return chosen
 
 
@@ -264,6 +267,9 @@ class _Record:
     """The time until which `share_max` does not apply to the pause, as long as another instance is untroubled."""
     called_since: bool = False
     """Whether a call has begun since the last failure. The success of an older call does not show a recovery."""
+    cause: str = ""
+    """Why the last failed call failed."""
+    outage: Outage = field(default_factory=Outage)
 
     def urgency(self, now: float) -> tuple[float, ...]:
         """Returns a value that is highest for the instance that is avoided first, if not all can be.
@@ -291,6 +297,8 @@ class Call:
     def __init__(self, balancer: Balancer, instance: Instance) -> None:
         self.instance = instance
         self._balancer: Balancer | None = balancer
+        self._cause = ""
+        """What logs and traces say about the call if it fails."""
 
     @property
     def endpoint(self) -> str:
@@ -304,7 +312,7 @@ class Call:
         """
         balancer, self._balancer = self._balancer, None
         if balancer is not None:
-            balancer.note(self.instance, ok)
+            balancer.note(self.instance, ok, self._cause)
 
     def __enter__(self) -> Self:
         return self
@@ -315,6 +323,9 @@ class Call:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        if kind is not None:
+            # The exception's message is left out, because it may quote a secret.
+            self._cause = kind.__name__
         self.done(True if error is None else False if isinstance(error, Exception) else None)
 
 
@@ -367,6 +378,7 @@ class Balancer(forks.Checked):
         """The last result of `_narrow`."""
         self._fresh_until = 0.0
         """The time at which the next ejection or pause ends, so that `_candidates` must be computed again."""
+        self._fallback = Outage()
         forks.register_lock(self)
 
     def restart_in_child(self) -> None:
@@ -440,7 +452,7 @@ class Balancer(forks.Checked):
         with self._lock:
             return self._refresh()
 
-    def note(self, instance: Instance, ok: bool | None) -> None:
+    def note(self, instance: Instance, ok: bool | None, cause: str = "") -> None:
         """Records the result of a call. `Call.done` calls this method."""
         with self._lock:
             record, rule = self._record(instance), self._ejection
@@ -450,14 +462,19 @@ class Balancer(forks.Checked):
                 if record.until and record.called_since:
                     record.until = record.ejected_until = record.exempt_until = 0.0
                     self._fresh_until = 0.0
+                    record.outage.end(self._clock(), f"{describe(instance)} works again")
             elif ok is False:
-                record.failures += 1
+                record.failures, record.cause = record.failures + 1, cause or "done(False)"
                 if rule is not None and record.failures >= rule.failures:
                     now = self._clock()
                     if record.ejected_until <= now:
                         record.ejections += 1
                         pause_s = min(rule.pause_s * record.ejections, rule.pause_s_max)
                         record.ejected_until = now + pause_s
+                        why = (
+                            f"{record.failures} calls in a row failed, the last with {record.cause}"
+                        )
+                        self._log(instance, f"{describe(instance)} is ejected", why)
                     self._pause(instance, record.ejected_until)
 
     def _pause(self, instance: Instance, until: float, exempt_until: float = 0.0) -> None:
@@ -468,11 +485,19 @@ class Balancer(forks.Checked):
         """
         with self._lock:
             record = self._record(instance)
+            if not record.ejections:
+                why = f"a call failed with {record.cause}"
+                self._log(instance, f"others are preferred to {describe(instance)}", why)
             if record.failures > 1:
                 record.exempt_until = max(record.exempt_until, exempt_until)
             record.until = max(record.until, until)
             record.called_since = False
             self._fresh_until = 0.0
+
+    def _log(self, instance: Instance, decision: str, cause: str) -> None:
+        """Logs a decision, unless the instance has already left the list, as it does before a planned stop."""
+        if _identity(instance) in self._by_identity:
+            self._record(instance).outage.note(self._clock(), decision, cause)
 
     def _refresh(self) -> tuple[Instance, ...]:
         now = self._clock()
@@ -502,15 +527,27 @@ class Balancer(forks.Checked):
         self._seen, before = present, self._by_identity
         self._healthy = usable(filter(self._accepts, present))
         self._by_identity = {_identity(each): each for each in self._healthy}
+        now = self._clock()
+        for first in self._healthy[:1]:
+            if first.healthy:
+                self._fallback.end(now, f"calls to {first.service} go to healthy instances again")
+            else:
+                decision = f"calls to {first.service} go to instances whose sessions have ended"
+                self._fallback.note(now, decision, "no instance is healthy")
         for identity, record in self._records.copy().items():
             old, new = before.get(identity), self._by_identity.get(identity)
+            if old is not None and new is None:
+                record.outage.end(now, f"{describe(old)} is no longer among the usable instances")
             if old is None or new is None:
                 del self._records[identity]
                 if record.outstanding:
                     self._records[identity] = _Record(record.outstanding)
             elif _has_recovered(old, new):
                 # A changed registration does not prove a recovery, so the count of failures in a row is kept.
-                self._records[identity] = _Record(record.outstanding, record.failures)
+                record.outage.end(now, f"{describe(new)} is listed as recovered")
+                self._records[identity] = _Record(
+                    record.outstanding, record.failures, outage=record.outage
+                )
 
     def _record(self, instance: Instance) -> _Record:
         identity = _identity(instance)
@@ -522,6 +559,11 @@ class Balancer(forks.Checked):
     def _load(self, instance: Instance) -> int:
         record = self._records.get(_identity(instance))
         return 0 if record is None else record.outstanding
+
+
+def describe(instance: Instance) -> str:
+    """Returns the name of an instance in the log."""
+    return f"the instance {instance.id} of {instance.service} at {instance.endpoint}"
 
 
 def _identity(instance: Instance) -> tuple[object, ...]:

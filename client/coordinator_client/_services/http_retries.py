@@ -21,6 +21,8 @@ IDEMPOTENT = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"})
 PAUSE_S = 0.05
 """The pause after every instance has been tried, before the next round of attempts. It doubles with each round."""
 PAUSE_S_MAX = 1.0
+RETRY_S = 10.0
+"""For how long attempts begin, unless the program passes `retry_s`."""
 REFUSED_STREAM = 7
 """The HTTP/2 error code which says that the server did not start to process the request."""
 
@@ -32,7 +34,7 @@ class Attempts:
         self,
         request: httpx.Request,
         retries: int,
-        retry_s: float,
+        retry_s: float | None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.repeatable = is_idempotent(request) and _can_replay(request)
@@ -40,8 +42,11 @@ class Attempts:
         self._replayable = _can_replay(request)
         self._retries = self._retries_max = retries
         self._clock = clock
-        self._end = clock() + retry_s
+        self._end = clock() + (RETRY_S if retry_s is None else retry_s)
         self._pause_s = PAUSE_S
+        pool_s = request.extensions.get("timeout", {}).get("pool") if retry_s is None else None
+        self._patience_s: float = math.inf if pool_s is None else pool_s
+        """What is left of the time that the request may spend waiting for an instance."""
         self._soonest_s = math.inf
         """The shortest wait that any instance which got the request in this round has asked for."""
 
@@ -83,7 +88,11 @@ class Attempts:
     def _pause(self, others: bool, at_least_s: float = 0.0) -> float | None:
         pause_s = 0.0
         if not others:
+            if self._patience_s <= at_least_s:
+                return None
             pause_s = max(self._pause_s * random.uniform(0.5, 1.0), at_least_s)
+            pause_s = min(pause_s, self._patience_s)
+            self._patience_s -= pause_s
             self._pause_s, self._soonest_s = min(2 * self._pause_s, PAUSE_S_MAX), math.inf
         return pause_s if self._clock() + pause_s < self._end else None
 

@@ -179,6 +179,11 @@ def is_busy(failure: Failure) -> bool:
     return failure.kind in (Kind.BUSY, Kind.NODE) or failure.reason == _WINDOW_REASON
 
 
+def is_planned(failure: Failure) -> bool:
+    """Whether the node is being shut down in an orderly way."""
+    return failure.reason == "STOPPING" or failure.message.startswith(NOT_PROCESSED)
+
+
 def most_helpful(earlier: Failure | None, last: Failure) -> Failure:
     """Returns which failure to report.
 

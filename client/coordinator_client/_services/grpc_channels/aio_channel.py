@@ -25,7 +25,7 @@ from coordinator_client import errors
 from coordinator_client._services.balancing import Ejection, Policy
 from coordinator_client._services.grpc_channels.call_options import CallOptions
 from coordinator_client._services.grpc_channels.method_calls import MethodCalls
-from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
+from coordinator_client._services.grpc_channels.outcomes import never_left
 from coordinator_client._services.grpc_channels.subchannels import (
     OPTIONS,
     Pick,
@@ -355,7 +355,7 @@ class _Calls(MethodCalls[BalancedChannel]):
     def _report(self, pick: Pick, call: Any) -> None:
         code = None if call.cancelled() else _result_now(call.code())
         details = None if code is None else _result_now(call.details())
-        self._channel.finish(pick, verdict(code, details))
+        self._channel.finish(pick, pick.judge(code, details))
 
 
 class _UnaryRequest(_Calls):

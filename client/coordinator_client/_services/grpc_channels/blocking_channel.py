@@ -25,7 +25,7 @@ from coordinator_client._services.grpc_channels.call_options import CallOptions
 from coordinator_client._services.grpc_channels.failed_call import FailedCall
 from coordinator_client._services.grpc_channels.late_future import LateFuture
 from coordinator_client._services.grpc_channels.method_calls import MethodCalls
-from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
+from coordinator_client._services.grpc_channels.outcomes import never_left
 from coordinator_client._services.grpc_channels.subchannels import (
     OPTIONS,
     Pick,
@@ -372,7 +372,7 @@ class _Calls(MethodCalls[BalancedChannel]):
                 ok = True
                 return result
             except grpc.RpcError as error:
-                ok = verdict(error.code(), error.details())
+                ok = pick.judge(error.code(), error.details())
                 if not self.is_unsent(error, pick, options):
                     raise
             finally:
@@ -432,7 +432,7 @@ class _Calls(MethodCalls[BalancedChannel]):
     def _report(self, pick: Pick, reference: Callable[[], Any]) -> None:
         call = reference()
         code = None if call is None else call.code()
-        self._channel.finish(pick, verdict(code, None if call is None else call.details()))
+        self._channel.finish(pick, pick.judge(code, None if call is None else call.details()))
 
 
 class _UnaryResponse(_Calls):

@@ -17,7 +17,9 @@ from weakref import WeakKeyDictionary
 import grpc
 
 from coordinator_client._process import forks
-from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
+from coordinator_client._process.outage_log import Outage
+from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy, describe
+from coordinator_client._services.grpc_channels.outcomes import verdict
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
 from coordinator_client.errors import NoInstance
@@ -49,6 +51,7 @@ class Subchannel:
         self.state = grpc.ChannelConnectivity.IDLE
         self.failed = False
         """Whether the last attempt to connect failed."""
+        self.outage = Outage()
         self.connecting_since = now
         self.refused = False
         """Whether connecting failed within `BACK_OFF_S`, so that a call can afford to wait for another attempt."""
@@ -88,6 +91,11 @@ class Pick:
         self.call = call
         self.losses = subchannel.losses
         self.finished = False
+
+    def judge(self, code: grpc.StatusCode | None, details: str | None) -> bool | None:
+        """Notes the status with which the call has ended, and returns its `verdict`."""
+        self.call._cause = "" if code is None else code.name
+        return verdict(code, details)
 
     @property
     def lost(self) -> bool:
@@ -165,6 +173,8 @@ class SubchannelTable:
             if subchannel is None or subchannel.target != target or subchannel.yields_to(instance):
                 subchannel = Subchannel(instance, target, self._clock())
                 added.append(subchannel)
+                if instance.id in before:
+                    subchannel.outage = before[instance.id].outage
             subchannel.instance = instance
             self._active[instance.id] = subchannel
         retired = [
@@ -174,6 +184,9 @@ class SubchannelTable:
         ]
         for subchannel in retired:
             subchannel.retired = True
+            if subchannel.instance.id not in self._active:
+                news = f"{describe(subchannel.instance)} is no longer among the usable instances"
+                subchannel.outage.end(self._clock(), news)
         return added, retired
 
     def retry(self) -> bool:
@@ -197,9 +210,13 @@ class SubchannelTable:
         if READY in (subchannel.state, state):
             self._ready = None
         subchannel.state = state
+        name = describe(subchannel.instance)
         if state is READY:
             subchannel.failed = subchannel.refused = False
+            subchannel.outage.end(self._clock(), f"{name} is connected again")
         elif state is TRANSIENT_FAILURE and not subchannel.failed:
+            why = f"gRPC can't connect to {subchannel.target}"
+            subchannel.outage.note(self._clock(), f"{name} gets no calls", why)
             subchannel.failed = True
             subchannel.refused = self._clock() - subchannel.connecting_since < BACK_OFF_S
 

@@ -98,7 +98,9 @@ def test_weights_are_exact_and_calls_interleaved() -> None:
     balancer = World(make(1, weight=5), make(2, weight=1), make(3, weight=0)).balancer(Weighted())
     order = [balancer.pick().instance.id for _ in range(12)]
     assert collections.Counter(order) == {"i-1": 10, "i-2": 2}
-    assert order[:6] != sorted(order[:6])
+    assert order[:6] == order[6:]
+    close = World(make(1, weight=5), make(2, weight=4)).balancer(Weighted())
+    assert "111" not in "".join(close.pick().instance.id[-1] for _ in range(18))
     only_zero = World(make(1, weight=0), make(2, weight=0)).balancer(Weighted())
     assert spread(only_zero, 10) == {"i-1": 5, "i-2": 5}
 

@@ -93,3 +93,21 @@ def test_retry_after_is_a_number_or_a_date() -> None:
     assert 90 < soon <= 100
     assert of("Wed, 21 Oct 2015 07:28:00 GMT") == 0
     assert of("soon") is of("-1") is of("7", 429) is None
+
+
+@pytest.mark.parametrize(
+    ("pool_s", "retry_s", "least_s", "most_s"),
+    [(0, None, 0, 0), (1, None, 1, 1), (None, None, 9, 10), (60, None, 9, 10), (5, 30, 29, 30)],
+)
+def test_the_pool_timeout_limits_the_wait_unless_retry_s_is_given(pool_s, retry_s, least_s, most_s):
+    clock, request = Clock(), httpx.Request("GET", URL, extensions={"timeout": {"pool": pool_s}})
+    tracked = Attempts(request, 3, retry_s, clock)
+    while (pause_s := tracked.after_error(httpx.ConnectError(""), others=False)) is not None:
+        clock.now += pause_s
+    assert least_s <= round(clock.now, 6) <= most_s
+
+
+def test_a_short_timeout_spares_retries_that_need_no_wait():
+    tracked = attempts(retry_s=None, extensions={"timeout": {"pool": 0.5}})
+    assert tracked.after_refusal(1, others=False) is None
+    assert tracked.after_refusal(1, others=True) == 0

@@ -1,0 +1,208 @@
+"""The library logs each decision to stop using a node or an instance once, with its cause, and logs its end."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import re
+import threading
+
+import httpx
+import pytest
+
+from coordinator_client import (
+    Balancer,
+    CoordinatorError,
+    Ejection,
+    InstanceState,
+    aio,
+    connect,
+    http_transport,
+)
+from coordinator_client._process import outage_log
+from coordinator_client._services.grpc_channels.subchannels import (
+    READY,
+    TRANSIENT_FAILURE,
+    SubchannelTable,
+)
+from tests.support.waiting import until
+from tests.unit.client.services.grpc_channels.echoes import View, instance
+from tests.unit.client.stage import TTL_S, wait_renewed
+from tests.unit.client.web import WebServer
+
+LOGGER = "coordinator_client.failover"
+
+
+@pytest.fixture
+def lines(caplog):
+    """Provides a function that returns the lines so far, with their levels and without their durations."""
+    outage_log.writer.flush()
+    caplog.clear()
+    caplog.set_level(logging.INFO, LOGGER)
+
+    def read():
+        outage_log.writer.flush()
+        own = [each for each in caplog.records if each.name == LOGGER]
+        return [re.sub(r", after \S+ s$", "", f"{e.levelname} {e.getMessage()}") for e in own]
+
+    return read
+
+
+async def get(client, stack):
+    await client.get("/a")
+
+
+async def put(client, stack):
+    await client.put("/a")
+
+
+async def keep_alive(client, stack):
+    await stack.enter_async_context(client.session(ttl_s=TTL_S / 2))
+
+
+async def view(client, stack):
+    await stack.enter_async_context(client.discover("web"))
+
+
+async def subscription(client, stack):
+    found = await stack.enter_async_context(client.subscribe("news"))
+
+    async def read():
+        with contextlib.suppress(CoordinatorError):
+            await found.next(0.01)
+
+    return read
+
+
+@pytest.mark.parametrize("use", [get, put, keep_alive, view, subscription])
+async def test_a_lost_node_gets_one_line_and_its_successor_another(stage, lines, use):
+    first, second, _ = stage.endpoints
+    async with (
+        aio.connect(stage.addresses, shuffle=False) as client,
+        contextlib.AsyncExitStack() as stack,
+    ):
+        read = await use(client, stack)
+        assert not lines()
+        await stage.stop_front(first)
+        while read and len(lines()) < 2:
+            await read()
+        if use in (get, put):
+            await use(client, stack)
+        await until(lambda: len(lines()) == 2, 10)
+    assert re.fullmatch(rf"\w+ the client has lost the node {first}: \S.+", lines()[0])
+    assert lines()[1:] == [f"INFO the client goes on with the node {second}"]
+
+
+async def test_an_outage_of_all_nodes_is_not_repeated(stage, lines):
+    async with aio.connect(stage.addresses, shuffle=False) as client:
+        for endpoint in stage.endpoints:
+            await stage.stop_front(endpoint)
+        for _ in range(3):
+            with pytest.raises(CoordinatorError):
+                await client.get("/a", timeout_s=0.3)
+        await stage.start_front(1)
+        await client.get("/a", timeout_s=20)
+    *lost, back = lines()
+    assert [each.split(": ")[0] for each in lost] == [
+        f"WARNING the client has lost the node {each}" for each in stage.endpoints
+    ]
+    assert back == f"INFO the node {stage.endpoints[1]} answers again"
+
+
+async def test_ordinary_use_and_refusals_log_nothing(stage, client, lines):
+    async with client.register("web", "127.0.0.1", 80), client.discover("web") as found:
+        async with client.lock("a"):
+            found.balancer().pick().done()
+        with pytest.raises(CoordinatorError):
+            await client.get("/a", revision=10**9)
+    await client.close()
+    assert not lines()
+
+
+@pytest.mark.ci
+def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lines):
+    go_on, handler = threading.Event(), logging.Handler()
+    handler.emit = lambda record: go_on.wait(60)
+    logging.getLogger(LOGGER).addHandler(handler)
+    try:
+        with (
+            connect(stage_thread.addresses, shuffle=False) as client,
+            client.session(ttl_s=TTL_S) as session,
+        ):
+            stage_thread.stop_front(0)
+            wait_renewed(session)
+            client.put("/a")
+    finally:
+        go_on.set()
+        logging.getLogger(LOGGER).removeHandler(handler)
+    assert len(lines()) == 2
+
+
+def test_an_instance_that_keeps_failing_is_logged_once(lines):
+    now, only = [0.0], (instance("a", 1),)
+    balancer = Balancer(lambda: only, clock=lambda: now[0])
+    for now[0] in range(0, 3000, 10):
+        with contextlib.suppress(OSError), balancer.pick():
+            raise OSError("https://user:secret@host")
+    balancer.pick().done()
+    name = "the instance a of echo at 127.0.0.1:1"
+    assert lines() == [
+        f"WARNING {name} is ejected: 5 calls in a row failed, the last with OSError",
+        f"INFO {name} works again",
+    ]
+
+
+def test_a_flapping_instance_is_logged_rarely_but_its_last_state_is(lines):
+    now, only = [0.0], (instance("a", 1),)
+    balancer = Balancer(lambda: only, ejection=Ejection(failures=1), clock=lambda: now[0])
+    for now[0] in range(100):
+        balancer.pick().done(False)
+        balancer.pick().done()
+    assert len(lines()) == 2 * outage_log.OUTAGES_MAX
+    for now[0] in range(100, 1000):
+        balancer.pick().done(False)
+    assert len(lines()) == 2 * outage_log.OUTAGES_MAX + 1 and "is ejected" in lines()[-1]
+
+
+def test_the_registry_can_end_an_outage_and_cause_a_fallback(lines):
+    shown = View(instance("a", 1))
+    balancer = Balancer(shown.instances, ejection=Ejection(failures=1))
+    balancer.pick().done(False)
+    spare = aio.Instance("echo", "b", "127.0.0.1", 2, state=InstanceState("critical", guarded=True))
+    for each in (spare, spare, instance("b", 2)):
+        shown.show(each)
+        balancer.pick().done()
+    assert lines()[1:] == [
+        "WARNING calls to echo go to instances whose sessions have ended: no instance is healthy",
+        "INFO the instance a of echo at 127.0.0.1:1 is no longer among the usable instances",
+        "INFO calls to echo go to healthy instances again",
+    ]
+
+
+def test_http_names_the_cause(lines):
+    server = WebServer("a")
+    shown = View(server.instance())
+    with httpx.Client(transport=http_transport(shown, retry_s=0)) as http:
+        server.stop()
+        with pytest.raises(httpx.ConnectError):
+            http.get("http://echo/")
+        server = WebServer("a", server.port)
+        http.get("http://echo/")
+    server.stop()
+    assert re.match(
+        "WARNING others are preferred to the instance a .*ConnectError.*refused", lines()[0]
+    )
+    assert len(lines()) == 2 and lines()[1].endswith("works again")
+
+
+def test_grpc_logs_an_instance_once_although_its_connection_is_replaced(lines):
+    table = SubchannelTable("echo")
+    for version in "123":
+        (subchannel,), _ = table.update([instance("a", 1, version=version)])
+        table.note_state(subchannel, TRANSIENT_FAILURE)
+    table.note_state(subchannel, READY)
+    name = "the instance a of echo at 127.0.0.1:1"
+    assert lines() == [
+        f"WARNING {name} gets no calls: gRPC can't connect to 127.0.0.1:1",
+        f"INFO {name} is connected again",
+    ]
