@@ -18,7 +18,7 @@ from scripts.reference.markdown import inline, listing, paragraphs, table
 from scripts.reference.python_topics import ERRORS_PAGE, TOPICS
 
 PACKAGE = "coordinator_client"
-FURTHER_MODULES = (f"{PACKAGE}.openfeature", f"{PACKAGE}.testing")
+FURTHER_MODULES = (f"{PACKAGE}.openfeature", f"{PACKAGE}.testing", f"{PACKAGE}.tracing")
 SIGNATURE_WIDTH_MAX = 76
 INTERNAL = re.compile(
     r"\w+\.(restart_in_child|check_open|forget|wake|message|fields|(from|to)_(?!environment)\w+|for_default)"

@@ -6,6 +6,7 @@ A class is described together with its methods, except `Client`, whose methods a
 TOPICS: dict[str, dict[str, str]] = {
     "python-client.md": {
         "Connecting": "connect Client Client.close Tls",
+        "Traces": "instrument uninstrument",
     },
     "python-keys.md": {
         "Reading and writing": """

@@ -387,6 +387,7 @@ CLIENT_PACKAGES = {
         "msgspec",
     ),
     "openfeature": allow(LIBRARY, "openfeature"),
+    "tracing": allow(LIBRARY, "opentelemetry"),
     "pb": allow("coordinator_client.pb", "grpc google"),
     "testing": allow(f"{LIBRARY} coordctl.processes.die_with_parent", "pytest"),
     "_async": allow(LIBRARY, "grpc grpc_status google httpx"),

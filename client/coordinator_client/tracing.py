@@ -1,0 +1,212 @@
+"""Spans of OpenTelemetry for calls to the cluster, waits for locks and balanced requests.
+
+Like OpenTelemetry's own instrumentations, this module wraps methods of the library when it is switched on. So the
+rest of the library does not know of it, and pays nothing for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import importlib.util
+import inspect
+import itertools
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any
+
+from opentelemetry import context, propagate, trace
+from opentelemetry.trace import Span, SpanKind, StatusCode
+
+from coordinator_client._services.balancing import Balancer, Call
+from coordinator_client._transport import io_async
+from coordinator_client._transport.failures import CallFailed
+from coordinator_client._version import __version__
+from coordinator_common.addresses import host_and_port
+
+__all__ = ["instrument", "uninstrument"]
+
+HTTP_METHODS = frozenset(
+    ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "QUERY", "TRACE"]
+)
+"""The conventions record any other method as `_OTHER`."""
+
+Around = Iterator[Callable[[Any], object] | None]
+"""A generator that yields while a wrapped method runs. It may yield a function that gets the method's result."""
+
+_tracer: trace.Tracer = trace.NoOpTracer()
+_wrapped = contextlib.ExitStack()
+_rpc: ContextVar[Span] = ContextVar("rpc", default=trace.INVALID_SPAN)
+_resends: ContextVar[Iterator[int]] = ContextVar("resends")
+
+
+def instrument(tracer_provider: trace.TracerProvider | None = None) -> None:
+    """Makes all clients of this program record spans, by default with OpenTelemetry's global tracer provider.
+
+    Import this function from `coordinator_client.tracing`, which needs the extra `opentelemetry`.
+    """
+    global _tracer
+    uninstrument()
+    _tracer = trace.get_tracer("coordinator_client", __version__, tracer_provider)
+    for package, handle in (("_sync", "handle_request"), ("_async", "handle_async_request")):
+
+        def load(module: str, package: str = package) -> Any:
+            return importlib.import_module(f"coordinator_client.{package}.{module}")
+
+        connection = load("connection").Connection
+        for name in ("timed_call", "call_endpoint"):
+            _wrap(connection, name, _cluster_call)
+        _wrap(load("numbered_writes").NumberedWrites, "call", _cluster_call)
+        _wrap(connection, "_call_as_user", _node_attempt)
+        _wrap(load("lock").BaseLock, "_acquire", _lock_wait)
+        if importlib.util.find_spec("httpx"):
+            transport = load("balanced_http").BalancedTransport
+            _wrap(transport, handle, _http_request)
+            _wrap(transport, "_attempt", _http_attempt)
+    _wrap(Balancer, "pick", _pick)
+    _wrap(Call, "done", _done)
+    _wrap(io_async.Worker, "__init__", _outside_of_traces)
+
+
+def uninstrument() -> None:
+    """Undoes `instrument`."""
+    _wrapped.close()
+
+
+def _wrap(owner: Any, name: str, generator: Callable[..., Around]) -> None:
+    """Runs a generator around each call of a method. The generator gets the same arguments."""
+    method, around = getattr(owner, name), contextlib.contextmanager(generator)
+
+    def blocking(*arguments: Any, **named: Any) -> Any:
+        with around(*arguments, **named) as note:
+            result = method(*arguments, **named)
+            if note:
+                note(result)
+            return result
+
+    async def awaited(*arguments: Any, **named: Any) -> Any:
+        with around(*arguments, **named) as note:
+            result = await method(*arguments, **named)
+            if note:
+                note(result)
+            return result
+
+    wrapper = awaited if inspect.iscoroutinefunction(method) else blocking
+    setattr(owner, name, functools.wraps(method)(wrapper))
+    _wrapped.callback(setattr, owner, name, method)
+
+
+@contextlib.contextmanager
+def _span(name: str, kind: SpanKind, attributes: dict[str, Any]) -> Iterator[Span]:
+    """Provides the current span. Of an exception, it records only the type, because the message may quote a value."""
+    with _tracer.start_as_current_span(
+        name,
+        kind=kind,
+        attributes=attributes,
+        record_exception=False,
+        set_status_on_exception=False,
+    ) as span:
+        try:
+            yield span
+        except Exception as error:
+            _fail(span, f"{type(error).__module__}.{type(error).__qualname__}")
+            raise
+
+
+def _fail(span: Span, error_type: str) -> None:
+    span.set_status(StatusCode.ERROR)
+    span.set_attribute("error.type", error_type)
+
+
+def _server(endpoint: str) -> dict[str, Any]:
+    return dict(zip(("server.address", "server.port"), host_and_port(endpoint), strict=True))
+
+
+def _instance(call: Call) -> dict[str, Any]:
+    instance = call.instance
+    return {"coordinator.service": instance.service, "coordinator.instance.id": instance.id}
+
+
+def _cluster_call(_: Any, first: Any, second: Any, *arguments: Any, **named: Any) -> Around:
+    method = (second if isinstance(first, str) else first).path.removeprefix("/")
+    with _span(method, SpanKind.CLIENT, {"rpc.system.name": "grpc", "rpc.method": method}) as span:
+        token = _rpc.set(span)
+        try:
+            yield None
+        finally:
+            _rpc.reset(token)
+
+
+def _node_attempt(_: Any, endpoint: str, *arguments: Any, **named: Any) -> Around:
+    span = _rpc.get()
+    span.set_attributes(_server(endpoint))
+    try:
+        yield lambda _: span.set_attribute("rpc.status_code", "OK")
+    except CallFailed as failed:
+        status = {"rpc.status_code": failed.failure.code.name}
+        span.set_attributes(status)
+        span.add_event("coordinator.attempt.failed", status | _server(endpoint))
+        raise
+
+
+def _lock_wait(lock: Any, *arguments: Any, **named: Any) -> Around:
+    attributes = {"coordinator.lock.name": lock._queue.name}
+    with _span(f"acquire {type(lock).__name__}", SpanKind.INTERNAL, attributes):
+        yield None
+
+
+def _http_request(transport: Any, request: Any) -> Around:
+    service = transport._view.service
+    with _span(f"balance {service}", SpanKind.INTERNAL, {"coordinator.service": service}):
+        token = _resends.set(itertools.count())
+        try:
+            yield None
+        finally:
+            _resends.reset(token)
+
+
+def _http_attempt(_: Any, request: Any, exchange: Any, repeatable: bool) -> Around:
+    known = request.method in HTTP_METHODS
+    attributes = _instance(exchange.call) | _server(exchange.target.endpoint)
+    attributes["http.request.method"] = request.method if known else "_OTHER"
+    attributes["url.full"] = str(request.url.copy_with(userinfo=b"", query=None, fragment=None))
+    if not known:
+        attributes["http.request.method_original"] = request.method
+    if resends := next(_resends.get(iter(())), 0):
+        attributes["http.request.resend_count"] = resends
+    with _span(request.method if known else "HTTP", SpanKind.CLIENT, attributes) as span:
+
+        def note(result: Any) -> None:
+            status = result[0].status_code
+            span.set_attribute("http.response.status_code", status)
+            if status >= 400:
+                _fail(span, str(status))
+
+        propagate.inject(request.headers)
+        yield note
+
+
+def _pick(*arguments: Any, **named: Any) -> Around:
+    def begin(call: Call) -> None:
+        name, attributes = f"call {call.instance.service}", _instance(call)
+        vars(call)["_span"] = _tracer.start_span(name, attributes=attributes)
+
+    yield begin
+
+
+def _done(call: Call, ok: bool | None = True) -> Around:
+    yield None
+    if span := vars(call).pop("_span", None):
+        if ok is False:
+            _fail(span, call._cause or "_OTHER")
+        span.end()
+
+
+def _outside_of_traces(*arguments: Any, **named: Any) -> Around:
+    """Keeps a background task from inheriting the span during which it starts, as it may run for days."""
+    token = context.attach(context.Context())
+    try:
+        yield None
+    finally:
+        context.detach(token)
