@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from typing import Any, NamedTuple
 
 from coordinator.access.stale_refusals import retryable_if_stale
@@ -115,15 +116,6 @@ def _requires_current(create: watch_pb2.WatchCreate) -> bool:
     return create.require_leader or not create.local
 
 
-_Before = asyncio.Task[None] | None
-"""The task that starts an earlier watch, whose request must be answered first."""
-
-
-async def _wait_for(before: _Before) -> None:
-    if before is not None and not before.done():
-        await asyncio.wait([before])
-
-
 class _StreamHandler:
     """One stream with its watches."""
 
@@ -137,8 +129,8 @@ class _StreamHandler:
         self._creates: dict[int, _Options] = {}
         self._starting: dict[int, asyncio.Task[None]] = {}
         self._last_id = 0
-        self._last_unnamed: asyncio.Task[None] | None = None
-        """The task that starts the latest watch whose request had no id."""
+        self._turns: OrderedDict[int, asyncio.Event] = OrderedDict()
+        """The unanswered requests that had no id. Only the order of the answers tells the client which got which id."""
         self._grouped = False
         """Whether the client accepts grouped messages, which carry the responses of several watches."""
         self._emptied: asyncio.Event | None = None
@@ -195,9 +187,18 @@ class _StreamHandler:
     def _forget(self, watch_id: int) -> bool:
         """Removes a watch that has ended; returns whether it existed."""
         known = self._creates.pop(watch_id, None) is not None
+        self._pass_turn(watch_id)
         if self._emptied is not None and not self._creates:
             self._emptied.set()
         return known
+
+    async def _await_turn(self, watch_id: int) -> None:
+        if watch_id in self._turns and watch_id != next(iter(self._turns)):
+            await self._turns[watch_id].wait()
+
+    def _pass_turn(self, watch_id: int) -> None:
+        if self._turns.pop(watch_id, None) and self._turns:
+            next(iter(self._turns.values())).set()
 
     async def _create(self, group: asyncio.TaskGroup, create: watch_pb2.WatchCreate) -> None:
         self._grouped = self._grouped or create.grouped
@@ -208,6 +209,7 @@ class _StreamHandler:
             while self._last_id == 0 or self._last_id in self._creates:
                 self._last_id += 1
             watch_id = self._last_id
+            self._turns[watch_id] = asyncio.Event()
         if watch_id < 0 or watch_id in self._creates:
             raise RequestError(
                 Status.INVALID_ARGUMENT,
@@ -227,16 +229,14 @@ class _StreamHandler:
             create.progress_notify,
             create.progress_sparse,
         )
-        # A client can pair the ids that this member chooses with its requests only by the order of the answers.
-        before = None if create.watch_id else self._last_unnamed
         if len(self._creates) >= self._node.limits.watches_per_stream_max:
-            await self._refuse(watch_id, options, _too_many(), before)
+            await self._refuse(watch_id, options, _too_many())
             return
         scheduler, user = self._scheduler, self._node.user
         resumed = bool(create.seen_revision or create.start_revision)
         if not resumed and (retry_ms := scheduler.retry_after_ms(user, reads=True)):
             report_shedding("requests", user)
-            await self._refuse(watch_id, options, overloaded(retry_ms), before, retry_ms)
+            await self._refuse(watch_id, options, overloaded(retry_ms), retry_ms)
             return
         if not scheduler.has_time():
             kind = Kind.RESUMED if resumed else Kind.WATCHES
@@ -246,11 +246,9 @@ class _StreamHandler:
             await scheduler.turn(user, Kind.REQUESTS if create.start_revision < 0 else kind)
         self._creates[watch_id] = options
         if create.local and not create.min_revision and not self._starting:
-            await self._start(watch_id, create, options, before)
+            await self._start(watch_id, create, options)
         else:
-            task = group.create_task(self._start(watch_id, create, options, before))
-            if not create.watch_id:
-                self._last_unnamed = task
+            task = group.create_task(self._start(watch_id, create, options))
             self._starting[watch_id] = task
             task.add_done_callback(lambda done: self._started(watch_id, done))
 
@@ -291,25 +289,18 @@ class _StreamHandler:
                     node.state.cluster_id,
                 )
 
-    async def _start(
-        self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options, before: _Before
-    ) -> None:
+    async def _start(self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options) -> None:
         try:
-            await self._begin(watch_id, create, options, before)
+            await self._begin(watch_id, create, options)
         except RequestError as error:
             if error.reason == "CLUSTER_MISMATCH" and not self._grouped:
                 raise
             if create.allow_stale or options.requires_current:
                 error = retryable_if_stale(error, self._node.freshness)
-            await self._refuse(watch_id, options, error, before)
+            await self._refuse(watch_id, options, error)
 
     async def _refuse(
-        self,
-        watch_id: int,
-        options: _Options,
-        error: RequestError,
-        before: _Before,
-        retry_after_ms: int = 0,
+        self, watch_id: int, options: _Options, error: RequestError, retry_after_ms: int = 0
     ) -> None:
         reason = _CANCELS.get(error.status, watch_pb2.WatchCanceled.REASON_UNAVAILABLE)
         if error.reason == "CLUSTER_MISMATCH":
@@ -319,15 +310,13 @@ class _StreamHandler:
         canceled = watch_pb2.WatchCanceled(
             reason=reason, message=error.message, retry_after_ms=retry_after_ms
         )
-        await _wait_for(before)
+        await self._await_turn(watch_id)
         async with self._writing:
             if self._creates.get(watch_id, options) is options:
                 await self._send(watch_id, canceled=canceled)
                 self._forget(watch_id)
 
-    async def _begin(
-        self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options, before: _Before
-    ) -> None:
+    async def _begin(self, watch_id: int, create: watch_pb2.WatchCreate, options: _Options) -> None:
         node = self._node
         selector = self._convert.selector("selector", create.selector)
         if not 0 <= create.start_revision < INT64_MAX or create.min_revision < 0:
@@ -348,7 +337,7 @@ class _StreamHandler:
         # latest one.
         local = create.local or create.start_revision > 0
         await node.read(local=local, min_revision=create.min_revision, deadline=deadline)
-        await _wait_for(before)
+        await self._await_turn(watch_id)
         async with self._writing:
             if self._creates.get(watch_id) is not options:
                 return  # canceled meanwhile
@@ -369,6 +358,7 @@ class _StreamHandler:
                 variant=create.prev_kv,
             )
             self._told_revision = min(self._told_revision, start - 1)
+            self._pass_turn(watch_id)
             await self._stream.send(
                 watch_pb2.WatchResponse(
                     spread_ms=node.load.spread_ms,

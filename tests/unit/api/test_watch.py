@@ -379,3 +379,15 @@ async def test_requests_without_ids_are_answered_in_their_order(api: Api) -> Non
         assert [each.watch_id for each in answers] == [1, 2, 3, 4, 5]
         assert answers[1 + order.index("refused")].HasField("canceled")
         await client.done()
+
+
+async def test_a_cancelled_request_neither_holds_up_nor_reorders_the_others(api: Api) -> None:
+    client = Client(api)
+    await client.create(selector=key("/b"), min_revision=api.node.state.revision + 1)
+    for _ in range(2):
+        await client.create(selector=key("/b"), local=True)
+    await client.send(cancel=watch_pb2.WatchCancel(watch_id=2))
+    assert (await client.next()).watch_id == 2
+    await put(api, "/a")
+    assert [(await client.next()).watch_id for _ in range(2)] == [1, 3]
+    await client.done()
