@@ -1,7 +1,7 @@
 """Gives the users of the chart's values their rights, and then fills their Secrets.
 
 The chart owns the roles whose names begin with `chart:`. It changes no other role, and deletes neither users nor keys.
-The rights are set at the start, and again for each new cluster, such as a node that has started with an empty volume.
+The rights are set once by each pod, and again for each new cluster, such as a node that starts with an empty volume.
 The other rounds leave them alone, so that they never undo a removal by the Job.
 """
 
@@ -131,14 +131,16 @@ def fill_secrets(plan: Plan) -> list[str]:
 
 def main(plan: Plan) -> None:
     """Waits for the nodes and their Secrets, which are installed at the same time as this program."""
-    cluster_id = None
+    # This file names the cluster that has got the rights. Unlike a variable, it outlasts a restart of the container.
+    done = Path("cluster-id")
+    done.touch()
     while True:
         try:
             # This also proves that the nodes accept the authority, before it replaces any certificate.
             with connect_as_root(plan) as client:
-                if (found := client.status().cluster_id) != cluster_id:
+                if (found := str(client.status().cluster_id)) != done.read_text():
                     set_rights(client, plan)
-                    cluster_id = found
+                    done.write_text(found)
             if failures := fill_secrets(plan):
                 sys.exit("\n".join(failures))
         except (errors.CoordinatorError, ConfigError) as error:
