@@ -63,7 +63,12 @@ class Attempts:
         if never_sent(error):
             # If the instance's certificate is not trusted, another instance may help, but waiting does not.
             distrusted = isinstance(_reason(error), ssl.SSLCertVerificationError)
-            return self._pause(others) if others or not distrusted else None
+            if not others and (distrusted or self._patience_s <= 0):
+                return None
+            if pause_s := self._pause(others):
+                pause_s = min(pause_s, self._patience_s)
+                self._patience_s -= pause_s
+            return pause_s
         if not isinstance(
             error, httpx.NetworkError | httpx.TimeoutException | httpx.RemoteProtocolError
         ):
@@ -88,11 +93,7 @@ class Attempts:
     def _pause(self, others: bool, at_least_s: float = 0.0) -> float | None:
         pause_s = 0.0
         if not others:
-            if self._patience_s <= at_least_s:
-                return None
             pause_s = max(self._pause_s * random.uniform(0.5, 1.0), at_least_s)
-            pause_s = min(pause_s, self._patience_s)
-            self._patience_s -= pause_s
             self._pause_s, self._soonest_s = min(2 * self._pause_s, PAUSE_S_MAX), math.inf
         return pause_s if self._clock() + pause_s < self._end else None
 

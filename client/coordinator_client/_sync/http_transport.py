@@ -43,7 +43,7 @@ def http_transport(
 
     If an instance may already have processed a failed request, the request is retried only if it is idempotent, and at
     most `retries` times. No retry begins later than `retry_s` seconds after the start of the request. Without
-    `retry_s`, that is 10 seconds, of which a request waits for instances at most for its `pool` timeout of httpx.
+    `retry_s`, that is 10 seconds, of which a request waits for a reachable instance at most for its `pool` timeout.
 
     `verify`, `http1`, `http2` and `limits` are passed to the `httpx.HTTPTransport` of each instance.
 

@@ -107,7 +107,7 @@ def test_the_pool_timeout_limits_the_wait_unless_retry_s_is_given(pool_s, retry_
     assert least_s <= round(clock.now, 6) <= most_s
 
 
-def test_a_short_timeout_spares_retries_that_need_no_wait():
-    tracked = attempts(retry_s=None, extensions={"timeout": {"pool": 0.5}})
-    assert tracked.after_refusal(1, others=False) is None
-    assert tracked.after_refusal(1, others=True) == 0
+def test_a_short_timeout_spares_other_instances_and_retry_after():
+    tracked = attempts(retry_s=None, extensions={"timeout": {"pool": 0}})
+    assert tracked.after_refusal(5, others=False) == 5
+    assert tracked.after_error(httpx.ConnectError(""), others=True) == 0
