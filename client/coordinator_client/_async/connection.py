@@ -54,7 +54,7 @@ from coordinator_client._transport.failures import (
     decide,
     error_of,
     is_busy,
-    is_planned,
+    is_harmless,
     most_helpful,
 )
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
@@ -298,7 +298,7 @@ class Connection:
             # Streams also end when their token expires, which says nothing about the node.
             if cause and cause.code is not Code.UNAUTHENTICATED and not self.closed:
                 why = explain(cause.message) or cause.code.name
-                self._outages.lose(endpoint, now_s, why, planned=is_planned(cause))
+                self._outages.leave(endpoint, now_s, why, harmless=is_harmless(cause, timeout_s))
             link = self._links.get(endpoint)
             if began_s is None or link is None or self.closed:
                 return

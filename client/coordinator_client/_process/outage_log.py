@@ -1,13 +1,15 @@
 """Logs when the library stops using a node or an instance, and when that ends, without repeating itself.
 
-A thread of its own passes the lines to the program's log handlers. These may block, or call the library, and the code
-that notices an outage often holds a lock or keeps sessions alive.
+A thread of its own passes the lines to `logging`, which takes locks and runs code of the program. The code that notices
+an outage can afford neither, because it often holds a lock or keeps sessions alive.
 """
 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import logging
+import math
 from collections import deque
 from collections.abc import Sequence
 
@@ -15,36 +17,38 @@ from coordinator_client._process import forks, handover, signals
 
 OUTAGES_MAX, PERIOD_S = 3, 300.0
 """Of a node or instance that keeps failing and recovering, only this many outages are logged in this time."""
+RESTART_S = 60.0
+"""For this long after a node has announced its stop, its failures are expected."""
 
 _log = logging.getLogger("coordinator_client.failover")
 
 
 class _Writer:
-    """The log records that wait for the handlers, in their order."""
+    """The lines that wait to be logged, in their order."""
 
     def __init__(self) -> None:
-        self._records: deque[logging.LogRecord] = deque()
+        self._lines: deque[tuple[int, str]] = deque()
         self._mutex = signals.Mutex()
         forks.register(self)
         atexit.register(self.flush)
 
     def restart_in_child(self) -> None:
-        """Leaves the waiting records to the parent; see `forks`."""
-        self._records.clear()
+        """Leaves the waiting lines to the parent; see `forks`."""
+        self._lines.clear()
 
     def add(self, level: int, text: str) -> None:
         """Logs a text as one line."""
-        if _log.isEnabledFor(level):
-            line = " ".join(text.split())
-            self._records.append(_log.makeRecord(_log.name, level, __file__, 0, line, (), None))
-            handover.detach(self.flush)
+        self._lines.append((level, " ".join(text.split())))
+        handover.detach(self.flush)
 
     def flush(self) -> None:
-        """Returns when the handlers have got all records."""
+        """Returns when all lines are logged."""
         forks.check()
         with self._mutex:
-            while self._records:
-                _log.handle(self._records.popleft())
+            while self._lines:
+                # The program's filters and its factory of records may fail outside of its requests.
+                with contextlib.suppress(Exception):
+                    _log.log(*self._lines.popleft())
 
 
 writer = _Writer()
@@ -70,36 +74,49 @@ class Outage:
         writer.add(level, f"{decision}: {cause}")
         return True
 
-    def end(self, now_s: float, news: str) -> bool:
-        """Logs the end of the outage, if its beginning was logged; returns whether it was."""
+    def end(self, now_s: float, news: str) -> None:
+        """Logs the end of the outage, if its beginning was logged."""
         decisions, self._decisions = self._decisions, set()
         if decisions:
             writer.add(logging.INFO, f"{news}, after {now_s - self._began_s[-1]:.1f} s")
-        return bool(decisions)
 
 
 class NodeOutages:
     """The outages of one client's nodes. The caller holds the client's mutex."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
-        self._outages = {each: Outage() for each in endpoints}
-        self._lost: set[str] = set()
+        self._losses = {each: Outage() for each in endpoints}
+        self._departures = {each: Outage() for each in endpoints}
+        """The cases in which nothing is broken. They have a count of their own, so that they hide no loss."""
+        self._left_s: dict[str, float] = {}
+        """When the client left each node that has not answered since."""
         self.awaited: set[str] = set()
-        """The endpoints whose next answer is logged: all after a loss, and from then on only the lost ones."""
+        """The endpoints whose next answer is logged: all after a logged outage, and then only those in `_left_s`."""
 
-    def lose(self, endpoint: str, now_s: float, cause: str, *, planned: bool) -> None:
-        """Called when the client leaves a node. `planned` means that the node is being shut down."""
-        level = logging.INFO if planned else logging.WARNING
-        outage = self._outages.get(endpoint)
-        if outage and outage.note(now_s, f"the client has lost the node {endpoint}", cause, level):
-            self._lost.add(endpoint)
-            self.awaited = set(self._outages)
+    def leave(self, endpoint: str, now_s: float, cause: str, *, harmless: bool) -> None:
+        """Called when the client leaves a node. `harmless` means that the node is not broken."""
+        if (
+            endpoint not in self._losses
+            or now_s < self._left_s.get(endpoint, -math.inf) + RESTART_S
+        ):
+            return
+        if harmless:
+            decision = f"the client leaves the node {endpoint}"
+            logged = self._departures[endpoint].note(now_s, decision, cause, logging.INFO)
+        else:
+            logged = self._losses[endpoint].note(
+                now_s, f"the client has lost the node {endpoint}", cause
+            )
+        if logged:
+            self._left_s[endpoint] = now_s
+            self.awaited = set(self._losses)
 
     def note_answer(self, endpoint: str, now_s: float) -> None:
         """Called when a node has served a call or a stream."""
         if endpoint not in self.awaited:
             return
-        if not self._outages[endpoint].end(now_s, f"the node {endpoint} answers again"):
+        if self._left_s.pop(endpoint, None) is None:
             writer.add(logging.INFO, f"the client goes on with the node {endpoint}")
-        self._lost.discard(endpoint)
-        self.awaited = self._lost.copy()
+        for outages in (self._departures, self._losses):
+            outages[endpoint].end(now_s, f"the node {endpoint} answers again")
+        self.awaited = set(self._left_s)

@@ -179,9 +179,12 @@ def is_busy(failure: Failure) -> bool:
     return failure.kind in (Kind.BUSY, Kind.NODE) or failure.reason == _WINDOW_REASON
 
 
-def is_planned(failure: Failure) -> bool:
-    """Whether the node is being shut down in an orderly way."""
-    return failure.reason == "STOPPING" or failure.message.startswith(NOT_PROCESSED)
+def is_harmless(failure: Failure, timeout_s: float) -> bool:
+    """Whether a node that is not broken may cause this failure: it stops, is busy, or got little time for a call."""
+    if failure.code is Code.DEADLINE_EXCEEDED and 0 < timeout_s < NODE_TIMEOUT_S_MIN:
+        return True
+    stops = failure.reason == "STOPPING" or failure.message.startswith(NOT_PROCESSED)
+    return stops or is_busy(failure)
 
 
 def most_helpful(earlier: Failure | None, last: Failure) -> Failure:

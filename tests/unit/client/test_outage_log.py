@@ -89,7 +89,7 @@ async def test_a_lost_node_gets_one_line_and_its_successor_another(stage, lines,
         if use in (get, put):
             await use(client, stack)
         await until(lambda: len(lines()) == 2, 10)
-    assert re.fullmatch(rf"\w+ the client has lost the node {first}: \S.+", lines()[0])
+    assert re.fullmatch(rf"\w+ the client (has lost|leaves) the node {first}: \S.+", lines()[0])
     assert lines()[1:] == [f"INFO the client goes on with the node {second}"]
 
 
@@ -136,6 +136,41 @@ def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lin
         go_on.set()
         logging.getLogger(LOGGER).removeHandler(handler)
     assert len(lines()) == 2
+
+
+@pytest.mark.parametrize("hindrance", ["lock", "factory"])
+def test_the_state_of_logging_fails_no_call(stage_thread, hindrance):
+    stage_thread.stop_front(0)
+    with contextlib.ExitStack() as stack:
+        stack.callback(outage_log.writer.flush)
+        if hindrance == "lock":
+            # `dictConfig` holds this lock while it creates handlers, and has emptied the cache of levels.
+            logging.getLogger(LOGGER).setLevel(logging.NOTSET)
+            stack.enter_context(logging._lock)
+        else:
+            factory = logging.getLogRecordFactory()
+            stack.callback(logging.setLogRecordFactory, factory)
+            logging.setLogRecordFactory(
+                lambda name, *rest: 1 / 0 if name == LOGGER else factory(name, *rest)
+            )
+        with connect(stage_thread.addresses, shuffle=False) as client:
+            assert client.get("/a") is None
+
+
+def test_a_restart_is_no_warning_and_hides_no_loss(lines):
+    outages = outage_log.NodeOutages(["a"])
+    for now_s in range(0, 60, 20):
+        outages.leave("a", now_s, "stopping", harmless=True)
+        outages.leave("a", now_s + 5, "refused", harmless=False)
+        outages.note_answer("a", now_s + 10)
+    outages.leave("a", 1000, "stopping", harmless=True)
+    assert not [each for each in lines() if each.startswith("WARNING")]
+    for now_s in range(1001, 2000):
+        outages.leave("a", now_s, "refused", harmless=False)
+    assert lines()[-2:] == [
+        "INFO the client leaves the node a: stopping",
+        "WARNING the client has lost the node a: refused",
+    ]
 
 
 def test_an_instance_that_keeps_failing_is_logged_once(lines):
