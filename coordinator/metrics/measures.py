@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
@@ -212,6 +212,8 @@ class Measures:
         """Returns the first few service registration keys that the service catalog ignores."""
         self.tight_limits: Callable[[], Iterable[TightLimit]] = tuple
         """Returns the limits that are nearly used up, and those that have just refused requests."""
+        self.holdings: list[Callable[[Iterable[str]], tuple[str, int, int, Mapping[str, int]]]] = []
+        """A function for each resource that a feature counts itself; see `Holdings` in `shares/admission.py`."""
         self.stuck_webhooks: Callable[[], Iterable[StuckWebhook]] = tuple
         """Returns the webhooks of all users whose last request failed."""
         self.settings: dict[str, str] = {}

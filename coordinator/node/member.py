@@ -178,7 +178,7 @@ class MemberNode:
         self._started_at = self._loop.time()
         self.shares = Shares(self.state)
         self._admission = Admission(self.state, limits, self.shares, LEAST_SHARE)
-        self.measures.tight_limits = self._admission.tight_limits
+        self.measures.tight_limits = lambda: self._admission.tight_limits(self.measures.holdings)
         self._hub = WatchHub(self.state, limits, self.measures, self.shares)
         self._revisions = RevisionWaiters(self.state)
         self._draining = False

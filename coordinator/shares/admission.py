@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from coordinator.errors import too_large
@@ -27,6 +27,12 @@ from coordinator.state.model import Access
 from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
 from coordinator_common.diagnosis.facts import TightLimit
+
+Holdings = Callable[[Iterable[str]], tuple[str, int, int, Mapping[str, int]]]
+"""Returns the name, limit and total of a resource, and how much at least the given users hold of it.
+
+It may leave out the users while less than half of the limit is used.
+"""
 
 Reservation = dict[Hashable, int]
 """The amounts that a command in progress may use up, keyed by user and resource, or by prefix and resource."""
@@ -145,7 +151,7 @@ class Admission:
             total -= max(size - self._kept_bytes, 0)
         return total
 
-    def tight_limits(self) -> Iterator[TightLimit]:
+    def tight_limits(self, holdings: Iterable[Holdings]) -> Iterator[TightLimit]:
         """Yields the limits that are nearly used up, and those that have just refused requests on this member."""
         state, limits, shares = self._state, self._limits, self._shares
         writers, sessions = state.key_holdings.by_author, state.session_holdings
@@ -159,6 +165,9 @@ class Admission:
             sessions.by_author,
             lambda user: sessions.of(user).count,
         )
+        for count in holdings:
+            resource, limit, total, held = count(shares.writes)
+            yield from shares.nearly_used(resource, limit, total, held, held.__getitem__)
         for pool in shares.pools:
             yield from pool.nearly_used()
         yield from shares.recent_refusals

@@ -60,7 +60,7 @@ from coordinator.http_framework.selection import Local
 from coordinator.http_framework.values import ReadRevision, WriteRevision, signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector, Txn
-from coordinator.state.model import Access
+from coordinator.state.model import SYSTEM, Access
 from coordinator.state.results import RangeResult
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags import definitions, switch
@@ -835,26 +835,13 @@ class FlagApi:
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
         """Raises RequestError if creating these keys would exceed `flags_max` or the caller's share of it."""
         state, most = self._node.state, self._settings.flags_max
-
-        def count(low: bytes, high: bytes | None) -> int:
-            assert EVERY.end is not None
-            within = Selector(max(low, EVERY.key), min(high or EVERY.end, EVERY.end))
-            found = state.range(Range(within, count_only=True))
-            assert isinstance(found, RangeResult)
-            return found.count
-
-        def held() -> int:
-            # Every flag that the user may write counts towards the user's fair share. Counting flags by their last
-            # author would not work, because the nodes also write flags when they advance rollouts.
-            return sum(count(low, high) for low, high in call.node.rights.ranges(Access.WRITE))
-
         new = 0
         for key in keys:
             call.node.require(Put(key, b""))
             new += state.get(key) is None
         if not new:
             return
-        total = count(b"", None)
+        total = self._count_writable(SYSTEM)
         if total + new > most:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,
@@ -862,7 +849,27 @@ class FlagApi:
                 f"there are {total} feature flags already (flags_max)",
                 {"limit": str(most), "applied": "no"},
             )
-        call.node.require_share("feature flags", most, total, held, new)
+        call.node.require_share(
+            "feature flags", most, total, lambda: self._count_writable(call.node.user), new
+        )
+
+    def holdings(self, users: Iterable[str]) -> tuple[str, int, int, dict[str, int]]:
+        """Returns what `doctor` and the metrics need to warn before `flags_max`, or a share of it, is reached."""
+        most, total = self._settings.flags_max, self._count_writable(SYSTEM)
+        held = {user: self._count_writable(user) for user in users} if 2 * total >= most else {}
+        return "feature flags", most, total, held
+
+    def _count_writable(self, user: str) -> int:
+        """Returns how many flags a user may write, all of which count towards its fair share.
+
+        Counting flags by their last author would not work, because the nodes also write flags to advance rollouts.
+        """
+        state, count = self._node.state, 0
+        for part in state.accounts.rights(user).within(Access.WRITE, EVERY):
+            found = state.range(Range(part, count_only=True))
+            assert isinstance(found, RangeResult)
+            count += found.count
+        return count
 
 
 def _may_read(node: UserNode, query: FlagPath) -> None:

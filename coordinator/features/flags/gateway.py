@@ -25,6 +25,8 @@ def serve_flags(host: Host) -> tuple[FlagReader, UseRecorder]:
     own, node = host.settings.of(FlagSettings), host.acting_as(SYSTEM).node
     reader, use = FlagReader(node), UseRecorder(node)
     use.register(host)
-    host.shared(JsonApi).add(FlagApi(node, reader, own).endpoints())
+    api = FlagApi(node, reader, own)
+    host.shared(JsonApi).add(api.endpoints())
+    host.measures.holdings.append(api.holdings)
     OfrepGateway(host, reader, use, own)
     return reader, use

@@ -21,6 +21,7 @@ def setup(host: Host) -> None:
     host.metrics(metrics)
     manager = WebhookManager(host, resolver)
     host.measures.stuck_webhooks = manager.stuck
+    host.measures.holdings.append(manager.holdings)
     host.shared(JsonApi).add(WebhookApi(manager).endpoints())
     host.grpc(
         lambda user: [WebhookService(host, manager, user.node).service()], lambda error, call: error

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Awaitable, Callable, Iterator
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -104,6 +105,12 @@ class WebhookManager:
         await _read(client)
         found = read_webhooks(self._node.state, self._limits, self._settings.webhooks_max)
         return [self._report(each) for each in found if _may_see(client.node, each)]
+
+    def holdings(self, users: Iterable[str]) -> tuple[str, int, int, Counter[str]]:
+        """Returns what `doctor` and the metrics need to warn before `webhooks_max`, or a share of it, is reached."""
+        most = self._settings.webhooks_max
+        held = Counter(each.owner for each in read_webhooks(self._node.state, self._limits, most))
+        return "webhooks", most, held.total(), held
 
     def stuck(self) -> Iterator[StuckWebhook]:
         """Yields the webhooks of all users that fail, or that status 410 has paused."""

@@ -210,6 +210,20 @@ async def test_flags_and_webhooks(tmp_path):
 
 
 @pytest.mark.ci
+async def test_doctor_warns_before_the_share_of_flags_or_webhooks(tmp_path):
+    async with running(tmp_path, flags_max=20, webhooks_max=20) as node:
+        hook = {"url": f"http://127.0.0.1:{node.ports['http']}/", "key": "/a/1"}
+        for number in range(1, 16):
+            await node.http("ann", "PUT", f"/flags/ann{number}", {"variants": {"v": 1}})
+            await node.http("ann", "POST", "/webhooks", hook)
+            if number >= 14:
+                found = str((await node.http("root", "GET", "/cluster/findings"))[1])
+                for resource in ("feature flags", "webhooks"):
+                    warned = f"ann is close to its fair share of the {resource}" in found
+                    assert warned == (number == 15)
+
+
+@pytest.mark.ci
 async def test_quotas_through_every_interface(tmp_path):
     async with running(tmp_path) as node:
         root, ann = await node.client("root"), await node.client("ann")
