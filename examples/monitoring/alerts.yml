@@ -127,7 +127,7 @@ groups:
         for: 90s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} writes per second fail on {{ $labels.instance }}: {{ $labels.reason }}"
+          summary: "{{ $value | printf \"%.2f\" }} writes per second fail on {{ $labels.instance }}: {{ $labels.reason }}"
           runbook: docs/operate/monitoring.md#alerts-on-outages
 
       - alert: CoordinatorBusy
@@ -270,7 +270,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "a caller holds its fair share of the {{ $labels.resource }}: `coordctl top` shows who"
+          summary: "a caller holds its fair share of the {{ $labels.resource }}: `coordctl doctor` names it"
           runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
       - alert: CoordinatorQuotaNearlyUsed
@@ -284,7 +284,7 @@ groups:
       - alert: CoordinatorQuotaExceeded
         expr: >-
           max by (job, kind, name, resource)
-          (max_over_time(coordinator_quota_refusing_seconds{resource!="writes_per_s"}[5m])
+          (coordinator_quota_refusing_seconds{resource!="writes_per_s"}
           or coordinator_quota_refusing_seconds > 60)
         for: 1m
         labels: {severity: warning}

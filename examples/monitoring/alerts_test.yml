@@ -222,7 +222,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, reason: NO_LEADER}
             exp_annotations:
-              summary: "1 writes per second fail on a: NO_LEADER"
+              summary: "1.00 writes per second fail on a: NO_LEADER"
               runbook: docs/operate/monitoring.md#alerts-on-outages
 
   - name: CoordinatorBusy
@@ -364,7 +364,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coordinator, instance: a, resource: watches}
             exp_annotations:
-              summary: "a caller holds its fair share of the watches: `coordctl top` shows who"
+              summary: "a caller holds its fair share of the watches: `coordctl doctor` names it"
               runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
   - name: CoordinatorQuotaNearlyUsed
@@ -588,7 +588,7 @@ tests:
   - name: CoordinatorQuotaExceeded
     interval: 1m
     input_series:
-      - {series: 'coordinator_quota_refusing_seconds{job="coordinator", instance="a", kind="user", name="ann", resource="sessions"}', values: 0 stale}
+      - {series: 'coordinator_quota_refusing_seconds{job="coordinator", instance="a", kind="user", name="ann", resource="sessions"}', values: 0x4}
       - {series: 'coordinator_quota_refusing_seconds{job="coordinator", instance="a", kind="user", name="ann", resource="writes_per_s"}', values: 5 5 5}
     alert_rule_test:
       - {alertname: CoordinatorQuotaExceeded, eval_time: 30s}

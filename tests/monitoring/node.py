@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 
+from coordinator.shares import recent_refusals
 from tests.faults import sick_node
 
 AHEAD_S = 120
@@ -19,6 +20,8 @@ def main() -> None:
             offset_s = AHEAD_S * (sick_node.trouble() == "ahead")
             time.sleep(0.2)
 
+    # Like the windows of the hurried rules, this lets alerts resolve soon.
+    recent_refusals.REMEMBERED_S = 30
     time.time = lambda: true_time() + offset_s
     threading.Thread(target=follow, daemon=True).start()
     sick_node.main()

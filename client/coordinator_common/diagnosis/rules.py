@@ -457,7 +457,7 @@ def _tightness(tight: TightLimit) -> str:
     }.get(tight.kind, f"its fair share of the {tight.resource}")
     if tight.refused_for_s is not None:
         when = (
-            "within the last minute"
+            "recently"
             if tight.refused_for_s < LASTING_S
             else f"repeatedly for {_duration(tight.refused_for_s)}"
         )

@@ -85,7 +85,7 @@ class QuotaMetrics(Collector):
         refusing = GaugeMetricFamily(
             "coordinator_quota_refusing_seconds",
             "For how long a quota has been refusing requests on this member, with the same labels as "
-            "`coordinator_quota_limit`. A series ends after a minute without a refusal.",
+            "`coordinator_quota_limit`. A series ends 5 minutes after its last refusal (`writes_per_s`: 1).",
             labels=_LABELS,
         )
         ratios: dict[tuple[str, str, str], float] = {}

@@ -65,15 +65,18 @@ def test_brief_problems_are_no_warning(lasted_s, severity):
     assert [each.severity for each in found if each.check in CHECKS] == [severity] * 3
 
 
-def test_refusals_are_forgotten_and_bounded(monkeypatch):
+@pytest.mark.parametrize(
+    ("resource", "unit_s"), [("keys", 5), ("writes_per_s", 1), ("open writes", 1)]
+)
+def test_refusals_are_forgotten_and_bounded(monkeypatch, resource, unit_s):
     monkeypatch.setattr(recent_refusals, "monotonic", lambda: now)
     refusals, now = recent_refusals.RecentRefusals(), 0
     for pause_s, lasted_s in (0, 0), (50, 50), (50, 100), (60, 0):
-        now += pause_s
-        refusals.add(facts.TightLimit())
-        assert [each.refused_for_s for each in refusals] == [lasted_s]
+        now += pause_s * unit_s
+        refusals.add(facts.TightLimit(resource=resource))
+        assert [each.refused_for_s for each in refusals] == [lasted_s * unit_s]
     for number in range(100):
-        refusals.add(facts.TightLimit(user=str(number)))
+        refusals.add(facts.TightLimit(user=str(number), resource=resource))
     assert len([*refusals]) == recent_refusals.SERIES_MAX
-    now += 60
+    now += 60 * unit_s
     assert not [*refusals]
