@@ -23,6 +23,7 @@ from coordinator_client._services.balancing import Balancer, Call
 from coordinator_client._transport import io_async
 from coordinator_client._transport.failures import CallFailed
 from coordinator_client._version import __version__
+from coordinator_client.errors import LockTaken
 from coordinator_common.addresses import host_and_port
 
 __all__ = ["instrument", "uninstrument"]
@@ -98,7 +99,9 @@ def _wrap(owner: Any, name: str, generator: Callable[..., Around]) -> None:
 
 
 @contextlib.contextmanager
-def _span(name: str, kind: SpanKind, attributes: dict[str, Any]) -> Iterator[Span]:
+def _span(
+    name: str, kind: SpanKind, attributes: dict[str, Any], expected: tuple[type, ...] = ()
+) -> Iterator[Span]:
     """Provides the current span. Of an exception, it records only the type, because the message may quote a value."""
     with _tracer.start_as_current_span(
         name,
@@ -110,7 +113,8 @@ def _span(name: str, kind: SpanKind, attributes: dict[str, Any]) -> Iterator[Spa
         try:
             yield span
         except Exception as error:
-            _fail(span, f"{type(error).__module__}.{type(error).__qualname__}")
+            if not isinstance(error, expected):
+                _fail(span, f"{type(error).__module__}.{type(error).__qualname__}")
             raise
 
 
@@ -150,10 +154,12 @@ def _node_attempt(_: Any, endpoint: str, *arguments: Any, **named: Any) -> Aroun
         raise
 
 
-def _lock_wait(lock: Any, *arguments: Any, **named: Any) -> Around:
-    attributes = {"coordinator.lock.name": lock._queue.name}
-    with _span(f"acquire {type(lock).__name__}", SpanKind.INTERNAL, attributes):
-        yield None
+def _lock_wait(lock: Any, value: Any, timeout_s: Any, *, limits_calls: bool = True) -> Around:
+    attributes = {"coordinator.lock.name": lock._queue.name, "coordinator.lock.acquired": False}
+    # `try_acquire` does not limit its calls, and a lock that is taken is no error for it.
+    expected = () if limits_calls else (LockTaken,)
+    with _span(f"acquire {type(lock).__name__}", SpanKind.INTERNAL, attributes, expected) as span:
+        yield lambda _: span.set_attribute("coordinator.lock.acquired", True)
 
 
 def _http_request(transport: Any, request: Any) -> Around:

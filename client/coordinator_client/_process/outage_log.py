@@ -67,18 +67,23 @@ class Outage:
         if decision in self._decisions:
             return False
         if not self._decisions:
-            if len(self._began_s) == OUTAGES_MAX and now_s < self._began_s[0] + PERIOD_S:
+            if self._is_frequent(now_s):
                 return False
             self._began_s.append(now_s)
+            if self._is_frequent(now_s):
+                cause += f" (this keeps happening, and is logged only {OUTAGES_MAX} times in {PERIOD_S:.0f} s)"
         self._decisions.add(decision)
         writer.add(level, f"{decision}: {cause}")
         return True
+
+    def _is_frequent(self, now_s: float) -> bool:
+        return len(self._began_s) == OUTAGES_MAX and now_s < self._began_s[0] + PERIOD_S
 
     def end(self, now_s: float, news: str) -> None:
         """Logs the end of the outage, if its beginning was logged."""
         decisions, self._decisions = self._decisions, set()
         if decisions:
-            writer.add(logging.INFO, f"{news}, after {now_s - self._began_s[-1]:.1f} s")
+            writer.add(logging.INFO, f"{news}, as noticed after {now_s - self._began_s[-1]:.1f} s")
 
 
 class NodeOutages:

@@ -566,6 +566,11 @@ def describe(instance: Instance) -> str:
     return f"the instance {instance.id} of {instance.service} at {instance.endpoint}"
 
 
+def random_rank(instance: Instance) -> float:
+    """Returns a sort key by which each instance comes first in proportion to its weight."""
+    return random.expovariate(weight) if (weight := _weight(instance)) else float("inf")
+
+
 def _identity(instance: Instance) -> tuple[object, ...]:
     """Returns a value that distinguishes an instance before a restart from the same instance after the restart.
 

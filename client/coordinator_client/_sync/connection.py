@@ -299,6 +299,8 @@ class Connection:
             # Streams also end when their token expires, which says nothing about the node.
             if cause and cause.code is not Code.UNAUTHENTICATED and not self.closed:
                 why = explain(cause.message) or cause.code.name
+                if cause.code is Code.DEADLINE_EXCEEDED or why.startswith(UNANSWERED.message):
+                    why = "there was no answer in time, so the node or its leader may hang"
                 self._outages.leave(endpoint, now_s, why, harmless=is_harmless(cause, timeout_s))
             link = self._links.get(endpoint)
             if began_s is None or link is None or self.closed:

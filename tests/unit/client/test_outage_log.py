@@ -43,7 +43,9 @@ def lines(caplog):
     def read():
         outage_log.writer.flush()
         own = [each for each in caplog.records if each.name == LOGGER]
-        return [re.sub(r", after \S+ s$", "", f"{e.levelname} {e.getMessage()}") for e in own]
+        return [
+            re.sub(r", as noticed after \S+ s$", "", f"{e.levelname} {e.getMessage()}") for e in own
+        ]
 
     return read
 
@@ -193,7 +195,7 @@ def test_a_flapping_instance_is_logged_rarely_but_its_last_state_is(lines):
     for now[0] in range(100):
         balancer.pick().done(False)
         balancer.pick().done()
-    assert len(lines()) == 2 * outage_log.OUTAGES_MAX
+    assert len(lines()) == 2 * outage_log.OUTAGES_MAX and "keeps happening" in lines()[-2]
     for now[0] in range(100, 1000):
         balancer.pick().done(False)
     assert len(lines()) == 2 * outage_log.OUTAGES_MAX + 1 and "is ejected" in lines()[-1]

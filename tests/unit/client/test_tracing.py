@@ -114,7 +114,10 @@ async def test_the_wait_for_a_lock_contains_its_calls(client, spans):
     async with client.lock("a", owner=SECRET):
         with pytest.raises(LockTaken):
             await client.lock("a").acquire(0)
-    held, refused = (each for each in spans() if each.name == "acquire Lock")
+        assert not await client.lock("a").try_acquire()
+    held, refused, tried = waits = [each for each in spans() if each.name == "acquire Lock"]
+    assert [each.attributes["coordinator.lock.acquired"] for each in waits] == [True, False, False]
+    assert tried.status.is_ok
     assert held.attributes["coordinator.lock.name"] == "/locks/a" and held.status.is_ok
     assert refused.attributes["error.type"] == "coordinator_client.errors.LockTaken"
     assert "coordinator.v1.KV/Txn" in {each.name for each in spans() if each.parent == held.context}

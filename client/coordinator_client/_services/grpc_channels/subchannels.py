@@ -18,7 +18,14 @@ import grpc
 
 from coordinator_client._process import forks
 from coordinator_client._process.outage_log import Outage
-from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy, describe
+from coordinator_client._services.balancing import (
+    Balancer,
+    Call,
+    Ejection,
+    Policy,
+    describe,
+    random_rank,
+)
 from coordinator_client._services.grpc_channels.outcomes import verdict
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
@@ -187,7 +194,8 @@ class SubchannelTable:
             if subchannel.instance.id not in self._active:
                 news = f"{describe(subchannel.instance)} is no longer among the usable instances"
                 subchannel.outage.end(self._clock(), news)
-        return added, retired
+        # The first connection gets all calls until the next one is ready, which for a forked job may be all its calls.
+        return sorted(added, key=lambda each: random_rank(each.instance)), retired
 
     def retry(self) -> bool:
         """Has the next `update` replace the refused sub-channels; returns whether there are any.

@@ -17,6 +17,7 @@ from coordinator_client import (
     ZoneFirst,
 )
 from coordinator_client._services import balancing
+from coordinator_client._services.grpc_channels.subchannels import SubchannelTable
 from tests.unit.client.children import in_child
 from tests.unit.client.services.grpc_channels.echoes import instance
 from tests.unit.client.stage import definition
@@ -61,3 +62,10 @@ def test_the_parent_reports_the_flags_that_its_jobs_evaluate(blocking):
         assert in_child(lambda: in_child(lambda: flags.get("by-a-grandchild", False)))
     reported = blocking.range("/flags-evaluated/", prefix=True).kvs
     assert [each.name.rpartition("/")[2] for each in reported] == ["by-a-grandchild", "by-a-job"]
+
+
+def test_the_first_connection_of_a_grpc_channel_follows_the_weights(monkeypatch):
+    monkeypatch.setattr(balancing, "random", random.Random(1))
+    instances = [instance(str(weight), 1, weight=weight) for weight in (0, 1, 9)]
+    first = [SubchannelTable("echo").update(instances)[0][0].instance.id for _ in range(500)]
+    assert "0" not in first and 25 < first.count("1") < 75
