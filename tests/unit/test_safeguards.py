@@ -39,7 +39,7 @@ def test_every_safeguard_names_its_signal_and_tests() -> None:
     _, *rows = re.findall(r"^\| [^*].*", read("docs/develop/safeguards.md"), re.MULTILINE)
     tests = re.findall(r"def (test_\w+)", read("tests/**/test_*.py"))
     metrics = read("docs/reference/metrics.md")
-    source = joined(read("coordinator/**/*.py") + read("client/coordinator_client/_async/*.py"))
+    source = joined(read("coordinator/**/*.py") + read("client/coordinator_client/**/*.py"))
     found = [
         f"{row.split('|')[1].strip()}: {fault}"
         for row in rows
