@@ -64,7 +64,8 @@ def run_mutated(
     """Runs the tests against a copy with one mutation. Returns what is wrong if they did not detect it.
 
     A failure counts only if the same test passes in a *control run*, without the mutation. That run gets half of the
-    timeout, so that a test which is merely slow can't time out in one run and pass in the other.
+    timeout, so that a test which is merely slow can't time out in one run and pass in the other. It runs that test
+    once and alone, so a test that is flaky, or that an earlier test breaks, can still seem to detect a mutation.
     """
     for timeout_s in timeouts_s:
         with _applied(mutation, folder):

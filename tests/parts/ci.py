@@ -73,6 +73,7 @@ Random programs and faults are not listed, because the slice runs them with anot
 SHORT_SEARCHES = (
     "tests/model/test_searches.py::test_the_properties_hold_in_the_documented_number_of_states[restarts]",
     "tests/model/test_searches.py::test_the_properties_hold_in_the_documented_number_of_states[loss]",
+    "tests/model/test_searches.py::test_the_properties_hold_in_the_documented_number_of_states[rival removals]",
     "tests/model/test_searches.py::test_removing_a_condition_has_the_documented_effect[change_after_no_op]",
 )
 SHORT_DAY = "tests/ordinary_day/test_ordinary_day.py::test_nobody_notices_a_safeguard[short]"
