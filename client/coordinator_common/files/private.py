@@ -69,6 +69,17 @@ def put_in_place(file: BinaryIO, path: Path, *, durable: bool = True) -> None:
         sync_folder(path.parent)
 
 
+def put_folder_in_place(draft: Path, path: Path) -> None:
+    """Renames a folder once all its content is on disk. Raises OSError, also if `path` exists and is not empty."""
+    for folder, _, names in os.walk(draft):
+        for name in names:
+            with open(Path(folder, name), "rb") as file:
+                os.fsync(file.fileno())
+        sync_folder(Path(folder))
+    os.rename(draft, path)
+    sync_folder(path.parent)
+
+
 def sync_folder(folder: Path) -> None:
     """Calls fsync on a folder, so that a rename in it survives a crash. Raises OSError.
 

@@ -27,6 +27,7 @@ from coordinator.tools.certs.folder import (
     CertificateFolder,
 )
 from coordinator.tools.setup.change import UNIT
+from coordinator_common.files import private
 from coordinator_common.names import NAMES, NoAddress
 
 SETTINGS = "coordinator.toml"
@@ -144,7 +145,7 @@ def write_folders(
         try:
             _fill(draft, machines, aliases, certificate_optional)
             # The rename fails if files have been put into `folder` in the meantime.
-            os.rename(draft, folder)
+            private.put_folder_in_place(draft, folder)
         finally:
             shutil.rmtree(draft, ignore_errors=True)
     except OSError as error:

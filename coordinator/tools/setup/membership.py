@@ -46,6 +46,7 @@ from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
 from coordinator_common.addresses import without_schemes
 from coordinator_common.contexts import ContextFile, find_context
+from coordinator_common.files import private
 
 _NO_MEMBER = cluster_pb2.Member()
 
@@ -242,7 +243,7 @@ class Setup:
                 (draft / SETTINGS).write_bytes(
                     for_machine(read_file(model / SETTINGS), before, machine)
                 )
-                os.rename(draft, self._folder / machine.name)
+                private.put_folder_in_place(draft, self._folder / machine.name)
             finally:
                 shutil.rmtree(draft, ignore_errors=True)
         except OSError as error:

@@ -7,6 +7,7 @@ import stat
 import pytest
 
 from coordinator.tools.certs.folder import write_file
+from coordinator.tools.setup.folders import Machine, write_folders
 from coordinator_common.files import private
 
 
@@ -23,6 +24,16 @@ def test_the_content_is_synced_before_the_rename_and_the_folder_after_it(
         (file.stat().st_ino, 3, False),
         (tmp_path.stat().st_ino, tmp_path.stat().st_size, True),
     ]
+
+
+def test_all_that_init_creates_is_synced_before_it_appears(tmp_path, monkeypatch):
+    folder, synced = tmp_path / "cluster", set()
+    monkeypatch.setattr(
+        os, "fsync", lambda number: synced.add((os.fstat(number).st_ino, folder.exists()))
+    )
+    write_folders(folder, [Machine("n1", "10.0.0.1")], [])
+    assert {(each.stat().st_ino, False) for each in (folder, *folder.rglob("*"))} <= synced
+    assert (tmp_path.stat().st_ino, True) in synced
 
 
 def test_an_interrupted_write_leaves_only_the_old_file(tmp_path):
