@@ -272,3 +272,7 @@ def _answering(root: click.Context) -> Iterator[None]:
         if found := _answers(error, error.ctx or root, root.meta[__name__]):
             raise click.UsageError("\n".join(found), error.ctx) from error
         raise
+
+
+# Version 0.6.0 has these names, in the module `habits`.
+Habit, habits, KnowsHabits = Hint, hints, GroupWithHints

@@ -44,6 +44,7 @@ def test_released_paths_of_the_common_package_work_as_a_first_import():
 from coordinator_common.tls import Tls
 from coordinator_common import chains, check_definitions, habits, reloading, revoked
 from coordinator_common import runs, schemes, service_reader, service_rules, x509
+from coordinator_common.habits import Habit, KnowsHabits, habits
 import coordinator_client._shared.runs
 assert Tls is coordinator_client.Tls and runs is coordinator_client._shared.runs
 """
