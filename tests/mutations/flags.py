@@ -82,6 +82,13 @@ MUTATIONS = [
     of_flags(
         "a-deployment-switches-no-flag-on",
         "endpoints",
+        "before[query.key], kept.value)",
+        "before[query.key], value)",
+        "switch",
+    ),
+    of_flags(
+        "a-blind-deployment-restarts-no-schedule",
+        "endpoints",
         "key), kept.value)",
         "key), value)",
         "switch",

@@ -52,9 +52,8 @@ def copy_checkout(folder: Path) -> None:
     """Copies everything that the unit tests need, so that mutations don't affect the repository."""
     folder.mkdir()
     ignored = shutil.ignore_patterns("__pycache__", "mutations", "cluster")
-    shutil.copytree(ROOT / "coordinator", folder / "coordinator", ignore=ignored)
-    shutil.copytree(ROOT / "client", folder / "client", ignore=ignored)
-    shutil.copytree(ROOT / "tests", folder / "tests", ignore=ignored)
+    for name in ("coordinator", "client", "tests", "docs"):
+        shutil.copytree(ROOT / name, folder / name, ignore=ignored)
     shutil.copy(ROOT / "pyproject.toml", folder)
 
 

@@ -120,3 +120,15 @@ async def test_a_deployment_needs_no_right_to_read(stage: Stage) -> None:
     for asked in (PUT, IMPORT):
         reply = await stage.ask(*asked, Authorization=f"Bearer {stage.token('page')}")
         assert reply.json["switched_off"]
+
+
+async def test_a_deployment_that_may_not_read_restarts_no_stopped_schedule(stage: Stage) -> None:
+    file = ON | {"defaultVariant": "off", "rollout": ROLLOUT}
+    await stage.ask("PUT", FLAG, file)
+    await stage.ask("PATCH", FLAG, {"rollout": {"percent": 0}})
+    await stage.use_accounts()
+    write = Permission(b"/flags/a", b"/flags/b", Access.WRITE)
+    await stage.propose(ChangeAccounts(GrantPermission("page", write), SYSTEM))
+    reply = await stage.ask("PUT", FLAG, file, Authorization=f"Bearer {stage.token('page')}")
+    stored = stage.bus.nodes[0].state.get(b"/flags/a")
+    assert stored.mod_revision == reply.json["revision"] and b"steps" not in stored.value
