@@ -82,7 +82,6 @@
             {{- end }}
             - {name: peer, containerPort: 2380}
             - {name: monitoring, containerPort: 2381}
-          {{- if gt (int .Values.replicaCount) 1 }}
           # A stopping node serves for 5 s, until the Service has dropped it. It also stays while DNS caches may have the
           # old address of another pod, because evictions ignore minReadySeconds, as do updates before Kubernetes 1.34.
           lifecycle:
@@ -99,7 +98,6 @@
                     except subprocess.SubprocessError:
                         members = []
                     time.sleep(max([5] + [{{ .Values.dnsCacheSeconds }} - each.get("uptime_s", 0) for each in members]))
-          {{- end }}
           {{- if not .Values.paused }}
           # A node with much data takes a while to recover.
           startupProbe:
