@@ -420,15 +420,14 @@ def complain_about_copies(pattern: str, allowed: dict[str, int], advice: str) ->
 
 
 RENAMES = {
-    "client/coordinator_common/files/private.py": 1,
+    "client/coordinator_common/files/private.py": 2,
     "coordinator/audit/files.py": 1,  # It rotates logs.
     "coordinator/consensus/disk.py": 1,  # The simulation replaces each of its operations.
     "coordinator/tools/certs/folder.py": 3,  # It writes both key and certificate before it renames either.
     "coordinator/tools/certs/replacement.py": 1,  # It moves a finished key.
     "coordinator/tools/recovery/salvage.py": 1,  # It moves a finished snapshot.
     "coordinator/tools/setup/change.py": 6,  # It runs with only the standard library.
-    "coordinator/tools/setup/folders.py": 1,  # It renames a folder.
-    "coordinator/tools/setup/membership.py": 2,  # It renames a folder, and moves a certificate aside.
+    "coordinator/tools/setup/membership.py": 1,  # It moves a certificate aside.
     "coordinator/tools/setup/systemd.py": 1,  # It moves a folder aside.
 }
 

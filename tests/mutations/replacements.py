@@ -46,7 +46,7 @@ MUTATIONS = [
         "coordinator/access/replacements.py",
         "giving, taking = steps_of(",
         "taking, giving = steps_of(",
-        "tests/unit/access/test_whole_changes.py::test_a_node_dies_after_each_entry_of_a_change",
+        "tests/unit/access/test_whole_changes.py::test_a_node_dies_after_each_entry_of_a_change[12-4]",
     ),
     Mutation(
         "steps-grant-the-new-roles",
