@@ -91,8 +91,7 @@ def test_a_killed_instance_fails_at_most_its_running_call(programs, file):
         count = len(outcomes)
         wait_until(lambda: len(outcomes) > count + 200, WAIT_S)
     failed = [each for each in outcomes if each.startswith("!")]
-    # grpcio may write one more call to the dead connection before it has finished closing it.
-    assert len(failed) <= 1 + any("Broken pipe" in each for each in failed[1:]), failed
+    assert len(failed) <= 1, failed
 
 
 @pytest.mark.full
