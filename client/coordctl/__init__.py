@@ -48,7 +48,7 @@ def main() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")
     # The client library's warnings may quote untrusted text, so print them with the same escaping as errors.
     logging.lastResort = StandardError(logging.WARNING)
-    # The commands report themselves when no node answers.
+    # Failover warnings would only repeat the error that a command prints when no node answers.
     logging.getLogger("coordinator_client.failover").setLevel(logging.ERROR)
     # On Windows, click would replace `*`, `~` and `$NAME` in keys and values, even in quoted ones.
     root(prog_name="coordctl", windows_expand_args=False)

@@ -130,7 +130,7 @@ class _StreamHandler:
         self._starting: dict[int, asyncio.Task[None]] = {}
         self._last_id = 0
         self._turns: OrderedDict[int, asyncio.Event] = OrderedDict()
-        """The unanswered requests that had no id. Only the order of the answers tells the client which got which id."""
+        """The unconfirmed watches whose ids this member chose. The client matches them to its requests by order."""
         self._grouped = False
         """Whether the client accepts grouped messages, which carry the responses of several watches."""
         self._emptied: asyncio.Event | None = None

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from coordinator_client._process import forks, handover, signals
 
 OUTAGES_MAX, PERIOD_S = 3, 300.0
-"""Of a node or instance that keeps failing and recovering, only this many outages are logged in this time."""
+"""At most `OUTAGES_MAX` outages of one node or instance are logged within `PERIOD_S`, so that flapping stays quiet."""
 RESTART_S = 60.0
 """For this long after a node has announced its stop, its failures are expected."""
 
@@ -42,7 +42,7 @@ class _Writer:
         handover.detach(self.flush)
 
     def flush(self) -> None:
-        """Returns when all lines are logged."""
+        """Passes all waiting lines to the logger."""
         forks.check()
         with self._mutex:
             while self._lines:

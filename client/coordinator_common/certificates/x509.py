@@ -17,7 +17,7 @@ from typing import Literal
 
 Purpose = Literal["server", "client"]
 Name = tuple[tuple[bytes, str], ...]
-"""The attributes of a subject or issuer. Encoding, case and extra spaces don't matter (OpenSSL: only in ASCII)."""
+"""The attributes of a subject or issuer. Their encoding, case and extra spaces are ignored in comparisons."""
 
 _PEM = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
 _INTEGER, _UTC_TIME, _SEQUENCE, _VERSION, _EXTENSIONS = 0x02, 0x17, 0x30, 0xA0, 0xA3
