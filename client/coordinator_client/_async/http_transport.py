@@ -42,7 +42,8 @@ def http_transport(
 
     If an instance may already have processed a failed request, the request is retried only if it is idempotent, and at
     most `retries` times. No retry begins later than `retry_s` seconds after the start of the request. Without
-    `retry_s`, that is 10 seconds, of which a request waits for a reachable instance at most for its `pool` timeout.
+    `retry_s`, that is 10 seconds, and a request waits for a reachable instance at most for the sum of its `pool` and
+    `connect` timeouts.
 
     `verify`, `http1`, `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each instance.
 

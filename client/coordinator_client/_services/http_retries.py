@@ -44,9 +44,9 @@ class Attempts:
         self._clock = clock
         self._end = clock() + (RETRY_S if retry_s is None else retry_s)
         self._pause_s = PAUSE_S
-        pool_s = request.extensions.get("timeout", {}).get("pool") if retry_s is None else None
-        self._patience_s: float = math.inf if pool_s is None else pool_s
-        """What is left of the time that the request may spend waiting for an instance."""
+        self._timeouts = request.extensions.get("timeout", {}) if retry_s is None else {}
+        self._wait_end = math.inf
+        """When the request stops waiting for a reachable instance. Its first wait sets this time."""
         self._soonest_s = math.inf
         """The shortest wait that any instance which got the request in this round has asked for."""
 
@@ -61,14 +61,11 @@ class Attempts:
         `others` says whether there are instances that the request was not sent to yet.
         """
         if never_sent(error):
+            if others:
+                return self._pause(others)
             # If the instance's certificate is not trusted, another instance may help, but waiting does not.
             distrusted = isinstance(_reason(error), ssl.SSLCertVerificationError)
-            if not others and (distrusted or self._patience_s <= 0):
-                return None
-            if pause_s := self._pause(others):
-                pause_s = min(pause_s, self._patience_s)
-                self._patience_s -= pause_s
-            return pause_s
+            return None if distrusted else self._pause_for_instance()
         if not isinstance(
             error, httpx.NetworkError | httpx.TimeoutException | httpx.RemoteProtocolError
         ):
@@ -85,6 +82,15 @@ class Attempts:
         self._soonest_s = min(self._soonest_s, retry_after_s)
         pause_s = self._pause(others, self._soonest_s)
         return pause_s if pause_s is not None and self._count() else None
+
+    def _pause_for_instance(self) -> float | None:
+        """Returns the next pause within the time that httpx allows for getting a connection; None after that time."""
+        now = self._clock()
+        phases_s = self._timeouts.get("pool"), self._timeouts.get("connect")
+        if None not in phases_s:
+            self._wait_end = min(self._wait_end, now + sum(phases_s))
+        pause_s = self._pause(others=False) if now < self._wait_end else None
+        return None if pause_s is None else min(pause_s, self._wait_end - now)
 
     def _count(self) -> bool:
         self._retries -= 1

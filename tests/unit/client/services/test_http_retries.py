@@ -96,18 +96,33 @@ def test_retry_after_is_a_number_or_a_date() -> None:
 
 
 @pytest.mark.parametrize(
-    ("pool_s", "retry_s", "least_s", "most_s"),
-    [(0, None, 0, 0), (1, None, 1, 1), (None, None, 9, 10), (60, None, 9, 10), (5, 30, 29, 30)],
+    "sleep_s_max", [PAUSE_S_MAX, 0.1], ids=["quiet view", "changes end each pause early"]
 )
-def test_the_pool_timeout_limits_the_wait_unless_retry_s_is_given(pool_s, retry_s, least_s, most_s):
-    clock, request = Clock(), httpx.Request("GET", URL, extensions={"timeout": {"pool": pool_s}})
+@pytest.mark.parametrize(
+    ("timeout", "retry_s", "least_s", "most_s"),
+    [
+        (httpx.USE_CLIENT_DEFAULT, None, 9, 10),
+        (0, None, 0, 0),
+        (1, None, 2, 2),
+        (httpx.Timeout(60, pool=1, connect=2), None, 3, 3),
+        (httpx.Timeout(1, connect=None), None, 9, 10),
+        (None, None, 9, 10),
+        (60, None, 9, 10),
+        (1, 30, 29, 30),
+    ],
+)
+def test_the_timeouts_for_a_connection_limit_the_wait_unless_retry_s_is_given(
+    timeout, retry_s, least_s, most_s, sleep_s_max
+):
+    with httpx.Client(transport=httpx.BaseTransport()) as client:
+        clock, request = Clock(), client.build_request("GET", URL, timeout=timeout)
     tracked = Attempts(request, 3, retry_s, clock)
     while (pause_s := tracked.after_error(httpx.ConnectError(""), others=False)) is not None:
-        clock.now += pause_s
+        clock.now += min(pause_s, sleep_s_max)
     assert least_s <= round(clock.now, 6) <= most_s
 
 
 def test_a_short_timeout_spares_other_instances_and_retry_after():
-    tracked = attempts(retry_s=None, extensions={"timeout": {"pool": 0}})
+    tracked = attempts(retry_s=None, extensions={"timeout": httpx.Timeout(0).as_dict()})
     assert tracked.after_refusal(5, others=False) == 5
     assert tracked.after_error(httpx.ConnectError(""), others=True) == 0
