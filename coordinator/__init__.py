@@ -3,7 +3,7 @@
 import os.path
 import sys
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 _BUNDLED = os.path.join(os.path.dirname(__file__), "bundled")
 if os.path.isdir(_BUNDLED):

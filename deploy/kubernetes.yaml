@@ -87,7 +87,7 @@ spec:
       labels:
         app.kubernetes.io/name: coordinator
       annotations:
-        checksum/pod: fba911512f22e49cc2364717212816dfd0338018c118a5f4912c7cd5c9c5dae0
+        checksum/pod: f290c659a352ca150c8d61f381a9474d39aff115fb71ad396a134ddf90dfba2b
     spec:
       automountServiceAccountToken: false
       # Service links would add variables that begin with COORDINATOR_, which is also the prefix of settings.
