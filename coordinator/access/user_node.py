@@ -48,8 +48,7 @@ from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
 from coordinator.node.interface import (
     Alarm,
-    AnswerProbe,
-    AnswerRelay,
+    AnswerDelegated,
     MemberStatus,
     State,
     UncheckedNode,
@@ -58,11 +57,9 @@ from coordinator.node.messages import (
     ONLY_LOOK,
     ChannelQuestion,
     ChannelReport,
+    Delegated,
+    DelegatedReport,
     Figures,
-    ProbeQuestion,
-    ProbeReport,
-    RelayQuestion,
-    RelayReport,
     Renewal,
     Vitals,
 )
@@ -680,25 +677,15 @@ class UserNode:
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         return await self._node.progress(timeout_s)
 
-    async def probe_through(
-        self, member: int, question: ProbeQuestion, timeout_s: float
-    ) -> ProbeReport | None:
+    async def delegate(
+        self, member: int, question: Delegated, timeout_s: float
+    ) -> DelegatedReport | None:
         self.require_root()
-        return await self._node.probe_through(member, question, timeout_s)
+        return await self._node.delegate(member, question, timeout_s)
 
-    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
+    async def serve_delegated(self, kind: type[Delegated], answer: AnswerDelegated) -> None:
         self.require_root()
-        self._node.answer_probes_with(answer)
-
-    async def relay_through(
-        self, member: int, question: RelayQuestion, timeout_s: float
-    ) -> RelayReport | None:
-        self.require_root()
-        return await self._node.relay_through(member, question, timeout_s)
-
-    def relay_with(self, answer: AnswerRelay | None) -> None:
-        self.require_root()
-        self._node.relay_with(answer)
+        await self._node.serve_delegated(kind, answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._node.figures(timeout_s)

@@ -16,7 +16,7 @@ from coordinator.checks.scheduled_check import ScheduledCheck
 from coordinator.checks.scheduling import ConcurrencyLimit, SharedRate
 from coordinator.checks.startup import PROBE_INTERVAL_S
 from coordinator.node.interface import Node
-from coordinator.node.messages import ProbeQuestion, ProbeReport
+from coordinator.node.messages import DelegatedReport, ProbeQuestion, ProbeReport
 from coordinator_common.services.check_definitions import Check
 from coordinator_common.services.service_rules import HEALTHY
 
@@ -55,7 +55,7 @@ class IndirectProbes:
                 done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     member = asked.pop(task)
-                    if (report := task.result()) is not None:
+                    if isinstance(report := task.result(), ProbeReport):
                         scheduled.reached_by = member
                         self._warn(
                             "this node can't reach an instance that another member reaches",
@@ -73,7 +73,7 @@ class IndirectProbes:
 
     def _ask(
         self, scheduled: ScheduledCheck, check: Check, began: float
-    ) -> dict[asyncio.Task[ProbeReport | None], str]:
+    ) -> dict[asyncio.Task[DelegatedReport | None], str]:
         """Asks as many members as the run needs; returns the awaited reports, each with the name of its member."""
         node, timeout_s, decisive = self._node, check.timeout_s, scheduled.failure_decides(began)
         peers = [m.peer for m in node.members() if m.connected and m.peer.id != node.member.id]
@@ -87,7 +87,7 @@ class IndirectProbes:
                 timeout_s = min(timeout_s, PROBE_INTERVAL_S)
         question = ProbeQuestion(*scheduled.pair, scheduled.name, scheduled.first_revision)
         return {
-            self._loop.create_task(node.probe_through(peer.id, question, timeout_s)): peer.name
+            self._loop.create_task(node.delegate(peer.id, question, timeout_s)): peer.name
             for peer in chosen
         }
 
@@ -112,11 +112,7 @@ class ProbesForOthers:
 
     async def run(self) -> None:
         """Answers until it is cancelled. A clone does not start this task, and so probes nothing."""
-        self._node.answer_probes_with(self._answer)
-        try:
-            await self._loop.create_future()
-        finally:
-            self._node.answer_probes_with(None)
+        await self._node.serve_delegated(ProbeQuestion, self._answer)
 
     async def _answer(self, question: ProbeQuestion) -> ProbeReport | None:
         asked_at, turn = self._loop.time(), self._loop.create_future()

@@ -19,11 +19,9 @@ from coordinator.node.health.load import Load
 from coordinator.node.messages import (
     ChannelQuestion,
     ChannelReport,
+    Delegated,
+    DelegatedReport,
     Figures,
-    ProbeQuestion,
-    ProbeReport,
-    RelayQuestion,
-    RelayReport,
     Renewal,
     SubscriberQuestion,
     SubscriberReport,
@@ -44,8 +42,7 @@ from coordinator.state.znodes.reads import Znodes
 from coordinator_common.diagnosis.facts import Examination
 
 ValueT = TypeVar("ValueT")
-AnswerProbe = Callable[[ProbeQuestion], Awaitable[ProbeReport | None]]
-AnswerRelay = Callable[[RelayQuestion], Awaitable[RelayReport | None]]
+AnswerDelegated = Callable[[Any], Awaitable[DelegatedReport | None]]
 
 EXAMINE_S = 1.0
 """How long `Node.examine` waits for the members to report their health."""
@@ -534,24 +531,17 @@ class Node(Protocol):
         """Returns the applied index of every member that replies in time, by id."""
         ...
 
-    async def probe_through(
-        self, member: int, question: ProbeQuestion, timeout_s: float
-    ) -> ProbeReport | None:
-        """Asks a member to run a health check. Returns None unless it reports in time that the target answered."""
+    async def delegate(
+        self, member: int, question: Delegated, timeout_s: float
+    ) -> DelegatedReport | None:
+        """Asks a member to run a health check, or to send a webhook's request.
+
+        Returns None unless the member reports in time that it has reached the target.
+        """
         ...
 
-    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
-        """Sets the function that answers `probe_through` on this member, and cancels the calls of the previous one."""
-        ...
-
-    async def relay_through(
-        self, member: int, question: RelayQuestion, timeout_s: float
-    ) -> RelayReport | None:
-        """Asks a member to send a webhook's request. Returns None if it gets no connection, or replies too late."""
-        ...
-
-    def relay_with(self, answer: AnswerRelay | None) -> None:
-        """Sets the function that answers `relay_through` on this member, and cancels the calls of the previous one."""
+    async def serve_delegated(self, kind: type[Delegated], answer: AnswerDelegated) -> None:
+        """Answers the other members' questions of one kind. Cancelling this call cancels the running answers."""
         ...
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:

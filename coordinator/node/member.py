@@ -36,27 +36,25 @@ from coordinator.node.health.load import Load
 from coordinator.node.health.monitor import HealthMonitor
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.interface import Alarm, AnswerProbe, AnswerRelay, MemberStatus
+from coordinator.node.interface import Alarm, AnswerDelegated, MemberStatus
 from coordinator.node.messages import (
     OLDER,
     AdministrationReply,
     ChangeMembers,
     ChannelQuestion,
     ChannelReport,
+    Delegated,
+    DelegatedReport,
     Delivered,
     DigestReport,
     DiskReport,
     Figures,
     Finalize,
     Forward,
-    ProbeQuestion,
-    ProbeReport,
     Progress,
     ProgressQuestion,
     Published,
     Refused,
-    RelayQuestion,
-    RelayReport,
     SubscriberQuestion,
     SubscriberReport,
     Transfer,
@@ -611,21 +609,13 @@ class MemberNode:
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
         return await self._health.polls.ask(timeout_s)
 
-    async def probe_through(
-        self, member: int, question: ProbeQuestion, timeout_s: float
-    ) -> ProbeReport | None:
-        return await self._health.polls.ask_for_probe(member, question, timeout_s)
+    async def delegate(
+        self, member: int, question: Delegated, timeout_s: float
+    ) -> DelegatedReport | None:
+        return await self._health.polls.delegate(member, question, timeout_s)
 
-    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
-        self._health.polls.answer_probes_with(answer)
-
-    async def relay_through(
-        self, member: int, question: RelayQuestion, timeout_s: float
-    ) -> RelayReport | None:
-        return await self._health.polls.ask_to_relay(member, question, timeout_s)
-
-    def relay_with(self, answer: AnswerRelay | None) -> None:
-        self._health.polls.relay_with(answer)
+    async def serve_delegated(self, kind: type[Delegated], answer: AnswerDelegated) -> None:
+        await self._health.polls.serve_delegated(kind, answer)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
         return await self._health.polls.ask_for_figures(timeout_s)

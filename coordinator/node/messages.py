@@ -174,7 +174,7 @@ class SubscriberReport(msgspec.Struct, frozen=True, array_like=True):
     """Whether some subscribers are left out."""
 
 
-class ProbeQuestion(msgspec.Struct, frozen=True, array_like=True):
+class ProbeQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Asks a member to run a health check once, if it knows the instance's definition of `revision` or a later one."""
 
     service: str
@@ -183,7 +183,7 @@ class ProbeQuestion(msgspec.Struct, frozen=True, array_like=True):
     revision: int
 
 
-class ProbeReport(msgspec.Struct, frozen=True, array_like=True):
+class ProbeReport(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Replies to a `ProbeQuestion` if the check's target has answered."""
 
     note: str | None
@@ -191,7 +191,7 @@ class ProbeReport(msgspec.Struct, frozen=True, array_like=True):
     warned: bool
 
 
-class RelayQuestion(msgspec.Struct, frozen=True, array_like=True):
+class RelayQuestion(msgspec.Struct, frozen=True, array_like=True, tag="r"):
     """Asks a member to send one request of a webhook, if it has the webhook's definition of `revision`."""
 
     webhook: str
@@ -200,7 +200,7 @@ class RelayQuestion(msgspec.Struct, frozen=True, array_like=True):
     body: bytes
 
 
-class RelayReport(msgspec.Struct, frozen=True, array_like=True):
+class RelayReport(msgspec.Struct, frozen=True, array_like=True, tag="r"):
     """Replies to a `RelayQuestion` if the request has reached its target. The fields are those of `NotDelivered`."""
 
     status: Annotated[int, msgspec.Meta(ge=0, le=999)]
@@ -209,6 +209,11 @@ class RelayReport(msgspec.Struct, frozen=True, array_like=True):
     retry_after_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     timed_out: bool = False
     dropped: bool = False
+
+
+Delegated = ProbeQuestion | RelayQuestion
+"""A request that a member asks another one to send, because it can't reach the target itself."""
+DelegatedReport = ProbeReport | RelayReport
 
 
 class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
@@ -225,10 +230,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """If set, asks for a `SubscriberReport`, too. Members of earlier releases ignore it, and reply without a report."""
     ages: bool = False
     """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
-    probe: ProbeQuestion | None = None
-    """If set, asks for a `ProbeReport`, too. Members of earlier releases ignore it, and reply without a report."""
-    relay: RelayQuestion | None = None
-    """Likewise for a `RelayReport`."""
+    delegated: Delegated | None = None
+    """If set, asks for a `DelegatedReport`, too. Members of earlier releases ignore it, and reply without a report."""
 
 
 Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
@@ -392,8 +395,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     ages: AgeReport | None = None
     origin: str = ""
     """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
-    probe: ProbeReport | None = None
-    relay: RelayReport | None = None
+    delegated: DelegatedReport | None = None
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

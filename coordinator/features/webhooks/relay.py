@@ -60,7 +60,8 @@ class RelayingSender(Sender):
             return None
         # Wait out the member's DNS lookup and its request, so that a retry can't overtake that request.
         wait_s = 2.5 * self._timeout_s
-        return await node.relay_through(peers[self._turn % len(peers)], question, wait_s)
+        report = await node.delegate(peers[self._turn % len(peers)], question, wait_s)
+        return report if isinstance(report, RelayReport) else None
 
 
 def _status_of(report: RelayReport) -> int:
@@ -99,8 +100,4 @@ async def relay_for_others(node: Node, resolver: Resolver, timeout_s: float) -> 
         finally:
             await sender.close()
 
-    node.relay_with(answer)
-    try:
-        await asyncio.get_running_loop().create_future()
-    finally:
-        node.relay_with(None)
+    await node.serve_delegated(RelayQuestion, answer)

@@ -19,16 +19,14 @@ from msgspec.structs import replace
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
 from coordinator.node.health.load_reports import with_load
-from coordinator.node.interface import AnswerProbe, AnswerRelay, Node
+from coordinator.node.interface import AnswerDelegated, Node
 from coordinator.node.messages import (
     MESSAGES_VERSION,
+    Delegated,
+    DelegatedReport,
     Figures,
-    ProbeQuestion,
-    ProbeReport,
     Progress,
     ProgressQuestion,
-    RelayQuestion,
-    RelayReport,
     SubscriberQuestion,
     SubscriberReport,
     Vitals,
@@ -40,7 +38,7 @@ PROGRESS_TIMEOUT_S = 0.25
 """How long a request for the list of members waits for the members to report their applied indices."""
 REPORTS_MAX = 256
 """The maximum number of subscriber reports that are being made for other members. Further questions get no reply."""
-PROBES_MAX = 4096
+DELEGATED_MAX = 4096
 """How many health checks, and how many webhook requests, this member runs for others at once. It declines more."""
 _PLAIN = ProgressQuestion(0)
 
@@ -85,10 +83,8 @@ class MemberPolls:
         self.report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]] | None = None
         """The function that reports which clients of this member watch a service; None until the server sets it."""
         self._reporting: set[asyncio.Task[None]] = set()
-        self._answer_probe: AnswerProbe | None = None
-        self._probing: set[asyncio.Task[None]] = set()
-        self._answer_relay: AnswerRelay | None = None
-        self._relaying: set[asyncio.Task[None]] = set()
+        self._served: dict[type, tuple[AnswerDelegated, set[asyncio.Task[None]]]] = {}
+        """For each kind of delegated request, the function that answers it, and that function's running calls."""
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
         """Returns the applied index of this member, and of all others that reply in time."""
@@ -133,33 +129,25 @@ class MemberPolls:
         replies = zip(members, await asyncio.gather(*map(ask, members)), strict=True)
         return {member: reply.subscribers for member, reply in replies if reply is not None}
 
-    async def ask_for_probe(
-        self, member: int, wanted: ProbeQuestion, timeout_s: float
-    ) -> ProbeReport | None:
-        """See `Node.probe_through`."""
+    async def delegate(
+        self, member: int, question: Delegated, timeout_s: float
+    ) -> DelegatedReport | None:
+        """See `Node.delegate`."""
         self._number += 1
-        reply = await self._ask_one(member, ProgressQuestion(self._number, probe=wanted), timeout_s)
-        return None if reply is None else reply.probe
+        message = ProgressQuestion(self._number, delegated=question)
+        reply = await self._ask_one(member, message, timeout_s)
+        return None if reply is None else reply.delegated
 
-    def answer_probes_with(self, answer: AnswerProbe | None) -> None:
-        """See `Node.answer_probes_with`."""
-        self._answer_probe = answer
-        for task in self._probing:
-            task.cancel()
-
-    async def ask_to_relay(
-        self, member: int, wanted: RelayQuestion, timeout_s: float
-    ) -> RelayReport | None:
-        """See `Node.relay_through`."""
-        self._number += 1
-        reply = await self._ask_one(member, ProgressQuestion(self._number, relay=wanted), timeout_s)
-        return None if reply is None else reply.relay
-
-    def relay_with(self, answer: AnswerRelay | None) -> None:
-        """See `Node.relay_with`."""
-        self._answer_relay = answer
-        for task in self._relaying:
-            task.cancel()
+    async def serve_delegated(self, kind: type[Delegated], answer: AnswerDelegated) -> None:
+        """See `Node.serve_delegated`."""
+        running: set[asyncio.Task[None]] = set()
+        self._served[kind] = answer, running
+        try:
+            await self._loop.create_future()
+        finally:
+            self._served.pop(kind, None)
+            for task in running:
+                task.cancel()
 
     async def _ask_one(
         self, member: int, question: ProgressQuestion, timeout_s: float
@@ -202,26 +190,21 @@ class MemberPolls:
             progress = await self._with_subscribers(message, wanted)
             self._consensus.send(member, encode_message(progress))
 
-        async def probe(answer: AnswerProbe, wanted: ProbeQuestion) -> None:
-            report = await answer(wanted)
-            self._consensus.send(member, encode_message(replace(self.own(message), probe=report)))
-
-        async def relay(answer: AnswerRelay, wanted: RelayQuestion) -> None:
+        async def run_delegated(answer: AnswerDelegated) -> None:
             report = None
             try:
-                report = await answer(wanted)
+                report = await answer(message.delegated)
             finally:  # A member that stops must not leave the other one waiting.
-                reply = replace(self.own(message), relay=report)
+                reply = replace(self.own(message), delegated=report)
                 self._consensus.send(member, encode_message(reply))
 
         def start(work: Coroutine[None, None, None], running: set[asyncio.Task[None]]) -> None:
             running.add(task := self._loop.create_task(work))
             task.add_done_callback(running.discard)
 
-        if message.probe and self._answer_probe and len(self._probing) < PROBES_MAX:
-            start(probe(self._answer_probe, message.probe), self._probing)
-        elif message.relay and self._answer_relay and len(self._relaying) < PROBES_MAX:
-            start(relay(self._answer_relay, message.relay), self._relaying)
+        answer, running = self._served.get(type(message.delegated), (None, set()))
+        if answer is not None and len(running) < DELEGATED_MAX:
+            start(run_delegated(answer), running)
         elif message.subscribers is None:
             self._consensus.send(member, encode_message(self.own(message)))
         elif len(self._reporting) < REPORTS_MAX:

@@ -114,14 +114,14 @@ async def test_all_members_are_asked_before_a_removal(monkeypatch):
 @faults
 @pytest.mark.parametrize("failures", [1, pytest.param(2, marks=pytest.mark.full)])
 @pytest.mark.parametrize("others", ["agree", "none", "hang", "busy", "forbid", "decline"])
-async def test_a_crash_is_noticed_at_most_one_timeout_later(fault, failures, others):
+async def test_a_crash_is_noticed_at_most_one_timeout_later(fault, failures, others, monkeypatch):
     async with network("a" if others == "none" else "abc") as net:
         await net.register(failures_before_critical=failures, deregister_critical_after_ms=1000)
         net.set("a", fault)
         net.set("bc", {"agree": fault, "busy": NotRun(), "forbid": Forbidden("no")}.get(others))
         net.on.bus.tap = lambda *_: others != "hang"
-        for member in net.on.members if others == "decline" else ():
-            member.node.answer_probes_with(None)
+        if others == "decline":
+            monkeypatch.setattr("coordinator.node.health.polls.DELEGATED_MAX", 0)
         await net.until("critical")
         alone_s = (failures - 1) * INTERVAL_S + TIMEOUT_S * (fault is SILENT)
         waits = others == "hang" or (others, fault, failures) == ("agree", SILENT, 1)
@@ -150,7 +150,7 @@ async def test_a_member_only_runs_probes_that_it_knows():
             ("other", "1", "c", 0, None),
         ]:
             node = net.on.members[0].node
-            assert await node.probe_through(2, ProbeQuestion(*question), 1) == report
+            assert await node.delegate(2, ProbeQuestion(*question), 1) == report
         assert net.probes["b"] == 1
 
 

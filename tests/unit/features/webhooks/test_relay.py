@@ -105,5 +105,5 @@ async def test_a_member_sends_only_for_a_webhook_that_it_knows(stage, target):
     changed = stage.runners[0].webhooks._webhooks[id].changed
     for webhook, revision, sent in (id, changed + 1, False), ("x", 1, False), (id, changed, True):
         question = RelayQuestion(webhook, revision, "id", b"{}")
-        assert bool(await stage.bus.nodes[0].relay_through(2, question, 10)) == sent
+        assert bool(await stage.bus.nodes[0].delegate(2, question, 10)) == sent
     assert target.bodies == [{}]
