@@ -86,9 +86,9 @@ class Attempts:
     def _pause_for_instance(self) -> float | None:
         """Returns the next pause within the time that httpx allows for getting a connection; None after that time."""
         now = self._clock()
-        phases_s = self._timeouts.get("pool"), self._timeouts.get("connect")
-        if None not in phases_s:
-            self._wait_end = min(self._wait_end, now + sum(phases_s))
+        pool_s, connect_s = self._timeouts.get("pool"), self._timeouts.get("connect")
+        if pool_s is not None and connect_s is not None:
+            self._wait_end = min(self._wait_end, now + pool_s + connect_s)
         pause_s = self._pause(others=False) if now < self._wait_end else None
         return None if pause_s is None else min(pause_s, self._wait_end - now)
 
