@@ -11,7 +11,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, too_large, too_many_bytes
 from coordinator.http_framework.calls import HttpCall
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     Compare,
@@ -26,7 +26,7 @@ from coordinator.state.commands import (
     unchanged,
 )
 from coordinator.state.model import KeyValue
-from coordinator.state.results import Failure, TxnResult
+from coordinator.state.results import TxnResult
 
 OpT = TypeVar("OpT", bound=Put | DeleteRange)
 
@@ -41,9 +41,8 @@ OPERATION_OVERHEAD_BYTES = 100
 def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValue, ...]:
     """Returns the selected keys. Raises RequestError if there are more than `import_keys_max`."""
     limit = node.limits.import_keys_max
-    result = node.state.range(Range(selector, revision, limit), counted=False, archived=True)
-    if isinstance(result, Failure):
-        raise error_of(result)
+    query = Range(selector, revision, limit)
+    result = unwrap(node.state.range(query, counted=False, archived=True))
     if result.more:
         raise too_large("the number of keys", limit + 1, limit)
     return result.kvs
@@ -93,10 +92,9 @@ def check_size(
 async def run(node: UserNode, txn: Txn) -> int | None:
     """Runs a transaction, and returns its revision, or None if a condition does not hold. Raises RequestError."""
     outcome = await node.propose(Write(txn), node.timing.deadline())
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
-    assert isinstance(outcome.result, TxnResult)
-    return outcome.revision if outcome.result.succeeded else None
+    result = unwrap(outcome.result)
+    assert isinstance(result, TxnResult)
+    return outcome.revision if result.succeeded else None
 
 
 def keeping_session(node: UserNode, op: OpT) -> OpT:

@@ -19,11 +19,10 @@ from coordinator.access.changes import change
 from coordinator.access.user_node import UserNode
 from coordinator.audit.log import Record
 from coordinator.errors import RequestError, Status
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.accounts import ROOT
 from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, GrantRole
 from coordinator.state.model import SYSTEM_NAME
-from coordinator.state.results import Failure
 from coordinator_common.files import private
 
 REQUEST = "regain-root.request"
@@ -119,6 +118,5 @@ async def _regain(node: UserNode, request: Request) -> None:
         )
     password = (AddUser if user is None else ChangePassword)(name, request.password_hash)
     for each in (password, GrantRole(name, ROOT)):
-        result = (await node.propose(ChangeAccounts(each), deadline)).result
-        if isinstance(result, Failure):
-            raise error_of(result)
+        outcome = await node.propose(ChangeAccounts(each), deadline)
+        unwrap(outcome.result)

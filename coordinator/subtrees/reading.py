@@ -8,10 +8,10 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from coordinator.access.user_node import UserNode
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import CONTAINER, Acl, KeyValue, signed_id
-from coordinator.state.results import Failure, RangeResult
+from coordinator.state.results import RangeResult
 from coordinator.state.view import bounds, with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import DEPTH_MAX
@@ -118,10 +118,7 @@ class Reader:
 
     def _range(self, selector: Selector, limit: int) -> RangeResult:
         query = Range(selector, self._revision, limit)
-        found = self._user.state.range(query, PAGE_SIZE_BYTES, counted=False, archived=True)
-        if isinstance(found, Failure):
-            raise error_of(found)
-        return found
+        return unwrap(self._user.state.range(query, PAGE_SIZE_BYTES, counted=False, archived=True))
 
     def _key(self, kv: KeyValue) -> Item:
         key, state = kv.key, self._store.state

@@ -16,7 +16,7 @@ from coordinator.catalog.encoding import encode_state
 from coordinator.catalog.instances import PASSING, parse_state
 from coordinator.errors import RequestError, Status, outdated
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.numbered_writes import check_window
 from coordinator.state.commands import (
     Compare,
@@ -31,7 +31,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
-from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator.state.results import RangeResult, TxnResult
 from coordinator_common.services.reregistration import is_final
 from coordinator_common.services.service_rules import OPERATORS_STATUSES
 
@@ -90,12 +90,11 @@ async def run(
     txn = replace(txn, compares=txn.compares + conditions)
     check_window(node, request_id)
     outcome = await node.propose(Write(txn, request_id), deadline)
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
-    assert isinstance(outcome.result, TxnResult)
-    if conditions and not outcome.result.succeeded:
+    result = unwrap(outcome.result)
+    assert isinstance(result, TxnResult)
+    if conditions and not result.succeeded:
         raise outdated()
-    return Committed(outcome.revision, outcome.result)
+    return Committed(outcome.revision, result)
 
 
 async def run_optimistic(

@@ -41,7 +41,7 @@ from coordinator.http_framework.values import (
     text_of,
 )
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import (
     DeleteRange,
     Put,
@@ -49,7 +49,6 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
-from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.changes import differences, loses_changes
@@ -121,9 +120,7 @@ class Changes(Struct, kw_only=True):
 async def read_history(call: HttpCall, query: HistoryQuery) -> Changes:
     """Lists the changes of an application's configuration, each with its author, its time and the changed keys."""
     await call.read()
-    changes = call.node.state.changes(_selector(query.application, UNSET), query.before)
-    if isinstance(changes, Failure):
-        raise error_of(changes)
+    changes = unwrap(call.node.state.changes(_selector(query.application, UNSET), query.before))
     found = []
     keys_left = KEYS_MAX
     for revision, of_revision in islice(groupby(changes, revision_of), query.limit):
@@ -392,9 +389,7 @@ async def _refuse_to_undo(
     """Raises RequestError if completing the rollout would undo changes made to the document after `revision`."""
     if now is not None and now.mod_revision <= revision:
         return
-    changes = call.node.state.changes(Selector(key), revision + 1)
-    if isinstance(changes, Failure):
-        raise error_of(changes)
+    changes = unwrap(call.node.state.changes(Selector(key), revision + 1))
     began = next((kv.value if kv.version else None for kv, _ in changes), None)
     value = None if now is None else now.value
     if await run(call, loses_changes, place.format, began, value, following.document.encode()):

@@ -6,9 +6,9 @@ from coordinator.errors import RequestError
 from coordinator.features.flags.jobs import invalid_flag
 from coordinator.features.flags.reader import StoredFlag
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
-from coordinator.state.results import Failure, TxnResult
+from coordinator.state.results import TxnResult
 from coordinator_common.flags.definitions import Definition, check_bytes, write
 from coordinator_common.flags.faults import Fault
 
@@ -34,7 +34,6 @@ async def change_flag(
             if node.state.get(key) != stored.kv:
                 return None
         raise
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
-    assert isinstance(outcome.result, TxnResult)
-    return outcome.revision if outcome.result.succeeded else None
+    result = unwrap(outcome.result)
+    assert isinstance(result, TxnResult)
+    return outcome.revision if result.succeeded else None

@@ -35,7 +35,7 @@ from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.http_framework.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
 from coordinator.node.serving.clone import is_clone
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.feed import compacted
 from coordinator.plugins.interface import Host
 from coordinator.state.commands import (
@@ -51,7 +51,7 @@ from coordinator.state.commands import (
     unchanged,
 )
 from coordinator.state.model import SYSTEM
-from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator.state.results import RangeResult, TxnResult
 from coordinator_common.diagnosis.clone import HELD, RELEASE
 from coordinator_common.diagnosis.facts import StuckWebhook
 from coordinator_common.services.check_definitions import InvalidCheck
@@ -306,10 +306,9 @@ class WebhookManager:
 
     async def _run(self, client: Client, txn: Txn) -> TxnResult:
         outcome = await self._node.propose(Write(txn), client.deadline_s())
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
-        assert isinstance(outcome.result, TxnResult)
-        return outcome.result
+        result = unwrap(outcome.result)
+        assert isinstance(result, TxnResult)
+        return result
 
     def _record(self, client: Client, action: str, id: str, url: str, *, paused: bool) -> None:
         """Records an action in the audit log, with only the URL's host and port, because the rest may be secret."""

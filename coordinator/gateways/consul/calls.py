@@ -24,10 +24,10 @@ from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import NO_HOLD, ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.node.health.freshness import NotCurrent, StaleWait, StaleWaitDeadline
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.plugins.interface import Caller, Site
 from coordinator.state.commands import ClientCommand
-from coordinator.state.results import Failure, Outcome
+from coordinator.state.results import Outcome
 from coordinator_common.addresses import host_in
 
 BODY_SIZE_BYTES_MAX = 512 * 1024
@@ -175,8 +175,7 @@ class Call:
     async def propose(self, command: ClientCommand) -> Outcome:
         """Proposes a command as the caller's user, and raises RequestError if the command fails."""
         outcome = await self.node.for_mirrors().offer(command, self.deadline)
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
+        unwrap(outcome.result)
         return outcome
 
     # --- reading --------------------------------------------------------------------------------------

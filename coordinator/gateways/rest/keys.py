@@ -22,16 +22,13 @@ from coordinator.http_framework.key_writes import (
 from coordinator.http_framework.long_polls import wait_for_change
 from coordinator.http_framework.selection import AtRevision, Local, Wait, one_key
 from coordinator.http_framework.values import signature
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import (
     Put,
     Range,
     Selector,
 )
 from coordinator.state.model import KeyValue, signed_id
-from coordinator.state.results import (
-    Failure,
-)
 
 
 class Read(Struct, kw_only=True):
@@ -71,9 +68,7 @@ async def read_key(call: HttpCall, query: Read) -> web.Response:
 
 
 def _find(call: HttpCall, key: bytes, revision: int) -> KeyValue | None:
-    result = call.node.state.range(Range(Selector(key), revision=revision), archived=True)
-    if isinstance(result, Failure):
-        raise error_of(result)
+    result = unwrap(call.node.state.range(Range(Selector(key), revision=revision), archived=True))
     return result.kvs[0] if result.kvs else None
 
 

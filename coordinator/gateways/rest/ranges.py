@@ -15,9 +15,9 @@ from coordinator.http_framework.paging import HasNext, Limit, Next, position_of,
 from coordinator.http_framework.selection import AtRevision, Local, Prefix, ValueLimit
 from coordinator.http_framework.values import Entry, ReadRevision, entry, text_of
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import Range, Selector
-from coordinator.state.results import Failure, RangeResult
+from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 
 SEPARATOR = b"/"
@@ -124,10 +124,7 @@ def _size_max(node: Node) -> int:
 def _read(
     node: Node, query: Range, size_max: int | None = None, *, counted: bool = False
 ) -> RangeResult:
-    result = node.state.range(query, size_max, counted=counted, archived=True)
-    if isinstance(result, Failure):
-        raise error_of(result)
-    return result
+    return unwrap(node.state.range(query, size_max, counted=counted, archived=True))
 
 
 async def read_children(call: HttpCall, query: ChildrenQuery) -> Children:

@@ -20,10 +20,9 @@ from coordinator.http_framework.server_sent_events import (
 )
 from coordinator.http_framework.values import entry
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
-from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 
@@ -112,9 +111,7 @@ class _Hits:
     def look(self, node: Node) -> bytes:
         """Searches the next batch of keys, and returns the matches as encoded Server-Sent Events."""
         wanted = Range(self._parts[0], limit=SLICE_KEYS, start_after=self._after)
-        found = node.state.range(wanted, SLICE_SIZE_BYTES, counted=False)
-        if isinstance(found, Failure):
-            raise error_of(found)
+        found = unwrap(node.state.range(wanted, SLICE_SIZE_BYTES, counted=False))
         hits = _matching(found.kvs, self._text)
         self._searched += len(found.kvs)
         self._after = found.kvs[-1].key if found.more else b""

@@ -32,7 +32,7 @@ from coordinator.http_framework.values import (
     bytes_of,
 )
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -43,7 +43,6 @@ from coordinator.state.commands import (
     unchanged,
 )
 from coordinator.state.model import Access, KeyValue, signed_id
-from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.subtrees.reading import Reader
 from coordinator.subtrees.store import Store
@@ -463,8 +462,7 @@ class SubtreeApi:
         after, slicer = b"", TimeSlicer(node.user)
         while True:
             wanted = Range(selector, found.revision, SUMMARY_PAGE, start_after=after)
-            if isinstance(page := node.state.range(wanted, counted=False), Failure):
-                raise error_of(page)
+            page = unwrap(node.state.range(wanted, counted=False))
             for kv in page.kvs:
                 await slicer.step()
                 kind, after = self._store.kind_of(kv), kv.key

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from coordinator.errors import invalid
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.numbered_writes import check_window
 from coordinator.node.serving.requests import ITEM_OVERHEAD_BYTES, fit
 from coordinator.state.commands import RequestId, SessionClose, SessionOpen
@@ -89,9 +89,7 @@ async def close_session(
 
 
 def _change_of(outcome: Outcome) -> SessionChange:
-    result = outcome.result
-    if isinstance(result, Failure):
-        raise error_of(result)
+    result = unwrap(outcome.result)
     assert isinstance(result, SessionResult)
     return SessionChange(outcome.revision, result.session, result.deleted)
 

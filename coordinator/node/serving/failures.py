@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from typing import TypeVar
+
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.state.results import Code, Failure
+
+T = TypeVar("T")
 
 _STATUS = {
     Code.COMPACTED: (Status.OUT_OF_RANGE, "compacted_revision"),
@@ -51,3 +55,10 @@ def error_of(failure: Failure) -> RequestError:
     status, name = _STATUS[failure.code]
     details = {name: str(failure.value)} if name else {}
     return RequestError(status, failure.code.name, failure.message, details)
+
+
+def unwrap(result: T | Failure) -> T:
+    """Returns a result of the state machine. Raises RequestError if the result is a failure."""
+    if isinstance(result, Failure):
+        raise error_of(result)
+    return result

@@ -5,10 +5,9 @@ from __future__ import annotations
 from itertools import groupby
 
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import Selector
 from coordinator.state.past import Change, revision_of
-from coordinator.state.results import Failure
 
 VERSION_OVERHEAD_BYTES = 100
 """The approximate size of a version in a reply, without its key and value."""
@@ -22,9 +21,7 @@ def list_versions(
     A page never splits the versions of one revision. Only versions from revisions below `before` are listed; 0 means
     all revisions. A `limit` of 0 means as many versions as fit into a reply.
     """
-    changes = node.state.changes(selector, before)
-    if isinstance(changes, Failure):
-        raise error_of(changes)
+    changes = unwrap(node.state.changes(selector, before))
     page, size = list[Change](), 0
     for _, of_revision in groupby(changes, revision_of):
         versions = list(of_revision)

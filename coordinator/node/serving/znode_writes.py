@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from coordinator.errors import OutcomeUnknown, RequestError, Status, too_large
 from coordinator.node.interface import Node
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import error_of, unwrap
 from coordinator.state.commands import (
     MountZnodes,
     ResumeZnodes,
@@ -34,9 +34,8 @@ async def mount(node: Node, prefix: bytes, deadline: float) -> None:
 
     Raises RequestError.
     """
-    result = (await node.propose(MountZnodes(prefix), deadline)).result
-    if isinstance(result, Failure):
-        raise error_of(result)
+    outcome = await node.propose(MountZnodes(prefix), deadline)
+    unwrap(outcome.result)
 
 
 @dataclass(slots=True)
@@ -77,9 +76,7 @@ class ZnodeWriter:
         Once this returns, no write of an earlier connection can take effect any more, and this member has applied all
         writes of earlier connections that did take effect.
         """
-        result = (await node.propose(ResumeZnodes(session), deadline)).result
-        if isinstance(result, Failure):
-            raise error_of(result)
+        result = unwrap((await node.propose(ResumeZnodes(session), deadline)).result)
         assert isinstance(result, Resumed)
         return cls(session, result.sequence)
 

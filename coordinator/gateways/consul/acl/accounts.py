@@ -34,7 +34,7 @@ from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.errors import ConsulError, translated
 from coordinator.node.serving.account_texts import TEXTS
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.accounts import ROOT, Accounts
 from coordinator.state.commands import (
     AccountChange,
@@ -48,7 +48,6 @@ from coordinator.state.commands import (
 )
 from coordinator.state.consul import sessions
 from coordinator.state.model import Permission
-from coordinator.state.results import Failure
 
 POLICY, ROLE, TOKEN = "consul-policy:", "consul-role:", sessions.TOKEN_USERS
 """The name prefixes of the accounts that store Consul's policies, roles and tokens."""
@@ -226,8 +225,7 @@ async def delete_texts(node: UserNode, account: str) -> None:
     """Deletes the key that stores an account's rules and description. Raises RequestError."""
     op = DeleteRange(Selector(TEXTS + account.encode()))
     outcome = await node.propose(Write(op), node.timing.deadline())
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
+    unwrap(outcome.result)
 
 
 async def _provide(node: UserNode, name: str) -> None:

@@ -25,10 +25,9 @@ from coordinator.gateways.consul.services.coordinates import (
 )
 from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.queries import array, named
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.plugins.interface import User
 from coordinator.state.commands import Put, Range, Selector, Write
-from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator_common.services.service_rules import id_fault
 
@@ -88,8 +87,7 @@ class CoordinateEndpoints:
             raise ConsulError(404, f'Unknown node "{wanted.node}": register it first')
         put = Put(key_of(wanted.node), msgspec.json.encode(wanted))
         outcome = await self._system.node.propose(Write(put), call.deadline)
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
+        unwrap(outcome.result)
         return reply()
 
 
