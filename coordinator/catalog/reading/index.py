@@ -7,6 +7,7 @@ a service may list *proxies*, such as load balancers, which callers use in place
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from dataclasses import dataclass, field
 from operator import attrgetter
 from time import monotonic
 from typing import AnyStr
@@ -38,37 +39,24 @@ _PLACE = attrgetter("create_revision", "id")
 """A function that returns the same sort key as `Instance.place`, but is faster because it runs no Python code."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Service:
     """The parsed keys of one service. The service exists only if it has an instance or a proxy."""
 
-    __slots__ = (
-        "critical",
-        "healthy",
-        "instances",
-        "listed",
-        "order",
-        "results",
-        "revision",
-        "settings",
-        "spares",
-        "states",
-    )
-
-    def __init__(self) -> None:
-        self.instances: dict[str, Instance] = {}
-        self.states: dict[str, InstanceState] = {}
-        self.results: dict[str, dict[str, CheckResult]] = {}
-        """The results of checks, by the id of the instance and the name of the check."""
-        self.order: list[Instance] = []
-        """The instances in order of registration (`Instance.place`)."""
-        self.listed: tuple[Instance, ...] | None = None
-        """A cached copy of `order`; None if no copy was made since the last change."""
-        self.spares = 0
-        """The number of *spare* instances, which have lost their sessions but are kept as a last resort for callers."""
-        self.healthy = 0
-        self.critical = 0
-        self.settings = NO_SETTINGS
-        self.revision = 0
+    instances: dict[str, Instance] = field(default_factory=dict)
+    states: dict[str, InstanceState] = field(default_factory=dict)
+    results: dict[str, dict[str, CheckResult]] = field(default_factory=dict)
+    """The results of checks, by the id of the instance and the name of the check."""
+    order: list[Instance] = field(default_factory=list)
+    """The instances in order of registration (`Instance.place`)."""
+    listed: tuple[Instance, ...] | None = None
+    """A cached copy of `order`; None if no copy was made since the last change."""
+    spares: int = 0
+    """The number of *spare* instances, which have lost their sessions but are kept as a last resort for callers."""
+    healthy: int = 0
+    critical: int = 0
+    settings: ServiceSettings = NO_SETTINGS
+    revision: int = 0
 
     def count(self, instance: Instance, step: int) -> None:
         """Adds an instance to the counts if `step` is 1, or removes it from them if `step` is -1."""

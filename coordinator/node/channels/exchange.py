@@ -15,6 +15,7 @@ import asyncio
 import itertools
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -127,43 +128,28 @@ class Publication:
                     future.set_result(self._receivers)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Link:
     """The link to one other member: the messages that are queued for it, or that it has yet to acknowledge."""
 
-    __slots__ = (
-        "answers",
-        "asked",
-        "late",
-        "member",
-        "notes",
-        "queue",
-        "queued_bytes",
-        "retry",
-        "sent",
-        "sent_bytes",
-        "timer",
-        "version",
-    )
-
-    def __init__(self, member: int) -> None:
-        self.member = member
-        self.version: int | None = None
-        """The member's `MESSAGES_VERSION`; None while it is unknown."""
-        self.asked = False
-        """Whether the member has been asked for its version."""
-        self.notes: deque[bytes] = deque()
-        """Encoded control messages for the member, such as acknowledgements. They are sent ahead of `queue`."""
-        self.queue: deque[Publication] = deque()
-        self.queued_bytes = 0
-        self.sent: dict[int, tuple[list[Publication], int]] = {}
-        """The batches that were sent but not acknowledged yet, by batch number: the publications and their size."""
-        self.sent_bytes = 0
-        self.answers = 0
-        """The number of batches that the member has acknowledged."""
-        self.late = False
-        """True if the member has not answered within `ANSWER_TIMEOUT_S`. Publishers then don't wait for it."""
-        self.timer: asyncio.TimerHandle | None = None
-        self.retry: asyncio.TimerHandle | None = None
+    member: int
+    version: int | None = None
+    """The member's `MESSAGES_VERSION`; None while it is unknown."""
+    asked: bool = False
+    """Whether the member has been asked for its version."""
+    notes: deque[bytes] = field(default_factory=deque)
+    """Encoded control messages for the member, such as acknowledgements. They are sent ahead of `queue`."""
+    queue: deque[Publication] = field(default_factory=deque)
+    queued_bytes: int = 0
+    sent: dict[int, tuple[list[Publication], int]] = field(default_factory=dict)
+    """The batches that were sent but not acknowledged yet, by batch number: the publications and their size."""
+    sent_bytes: int = 0
+    answers: int = 0
+    """The number of batches that the member has acknowledged."""
+    late: bool = False
+    """True if the member has not answered within `ANSWER_TIMEOUT_S`. Publishers then don't wait for it."""
+    timer: asyncio.TimerHandle | None = None
+    retry: asyncio.TimerHandle | None = None
 
     @property
     def waiting(self) -> bool:

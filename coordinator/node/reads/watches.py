@@ -22,6 +22,7 @@ import asyncio
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
+from dataclasses import dataclass, field
 from operator import attrgetter
 
 from coordinator.errors import RequestError
@@ -97,24 +98,16 @@ class Filter:
         return not end or key < end
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class MatchedBatch:
     """The events of one revision that pass a filter; shared by all watchers with that filter."""
 
-    __slots__ = ("events", "rendered", "revision", "stamp", "znode_steps")
-
-    def __init__(
-        self,
-        revision: int,
-        events: tuple[Event, ...],
-        stamp: Stamp | None = None,
-        znode_steps: tuple[ZnodeStep, ...] | None = None,
-    ) -> None:
-        self.znode_steps = znode_steps
-        self.revision = revision
-        self.stamp = stamp
-        self.events = events
-        self.rendered: dict[Hashable, object] = {}
-        """A cache in which the APIs keep encoded responses, to reuse them for watchers that get the same bytes."""
+    revision: int
+    events: tuple[Event, ...]
+    stamp: Stamp | None = None
+    znode_steps: tuple[ZnodeStep, ...] | None = None
+    rendered: dict[Hashable, object] = field(default_factory=dict)
+    """A cache in which the APIs keep encoded responses, to reuse them for watchers that get the same bytes."""
 
 
 def _matched(batch: Batch, events: tuple[Event, ...]) -> MatchedBatch:

@@ -12,6 +12,7 @@ import contextlib
 import math
 import secrets
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import RequestError, Status
@@ -58,22 +59,14 @@ It drops further messages, and their senders repeat them.
 Renewals = tuple[Renewal, ...]
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Waiting:
     """The keep-alives of one call."""
 
-    __slots__ = ("attachments", "deadline", "future", "ids")
-
-    def __init__(
-        self,
-        ids: tuple[int, ...],
-        attachments: tuple[int, ...],
-        deadline: float,
-        future: asyncio.Future[Renewals],
-    ) -> None:
-        self.deadline = deadline
-        self.ids = ids
-        self.attachments = attachments
-        self.future = future
+    ids: tuple[int, ...]
+    attachments: tuple[int, ...]
+    deadline: float
+    future: asyncio.Future[Renewals]
 
 
 class KeepAlives:

@@ -15,6 +15,7 @@ import asyncio
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from time import perf_counter
 
 import msgspec
@@ -68,42 +69,23 @@ raises RequestError if a document does not fit its schema.
 """
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Pending:
     """A proposal of this member whose outcome is not known yet."""
 
-    __slots__ = (
-        "began",
-        "command",
-        "continued",
-        "deadline",
-        "denied",
-        "encoded",
-        "future",
-        "number",
-        "resent",
-        "sent_term",
-    )
-
-    def __init__(
-        self,
-        command: Command,
-        deadline: float,
-        future: asyncio.Future[Outcome],
-        denied: Callable[[], RequestError] | None,
-    ) -> None:
-        self.command = command
-        self.deadline = deadline
-        self.future = future
-        self.denied = denied
-        self.began = perf_counter()
-        self.number = 0
-        self.encoded = b""
-        # The term in which the proposal was sent to the leader or appended to the log; 0 if neither has happened.
-        self.sent_term = 0
-        # Whether the proposal has been sent to the same leader more than once, or is queued to be sent again.
-        self.resent = False
-        # Whether the command is a further step of a request whose first step has been applied.
-        self.continued = False
+    command: Command
+    deadline: float
+    future: asyncio.Future[Outcome]
+    denied: Callable[[], RequestError] | None
+    began: float
+    number: int = 0
+    encoded: bytes = b""
+    # The term in which the proposal was sent to the leader or appended to the log; 0 if neither has happened.
+    sent_term: int = 0
+    # Whether the proposal has been sent to the same leader more than once, or is queued to be sent again.
+    resent: bool = False
+    # Whether the command is a further step of a request whose first step has been applied.
+    continued: bool = False
 
 
 class Proposals:
@@ -212,7 +194,7 @@ class Proposals:
             or size + len(data) > self._limits.proposals_size_bytes_max
         ):
             raise _too_many("this member has too many open writes; try again")
-        pending = _Pending(command, deadline, self._loop.create_future(), denied)
+        pending = _Pending(command, deadline, self._loop.create_future(), denied, perf_counter())
         backlog = self._backlog
         if count >= backlog.counted_from or size >= backlog.counted_from_bytes:
             author = getattr(command, "author", "")
