@@ -134,5 +134,8 @@ def test_a_gate_spares_a_deployment_and_stops_crashes_while_a_node_is_down(clust
             healthy(4)
             assert not stopped()
             subprocess.run([sys.executable, "-c", CRASHING, *cluster.endpoints], timeout=90)
-        wait_until(stopped, 90, lambda: "the rollout goes on")
-        assert stopped().startswith("4 of 6")
+        healthy(4)
+        assert not stopped()
+        with client.register("shop", "127.0.0.1", 81, status="starting"):
+            wait_until(stopped, 90, lambda: "the rollout goes on")
+        assert stopped().startswith("4 of 5")

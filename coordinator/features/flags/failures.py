@@ -18,7 +18,7 @@ from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.departures import fault_of
 from coordinator.catalog.reading.subscriptions import Change
-from coordinator.state.model import Cause, author_and_time
+from coordinator.state.model import author_and_time
 from coordinator.state.results import Failure
 from coordinator_common.services.reregistration import rank_of
 from coordinator_common.services.service_rules import HEALTHY, OPERATORS_STATUSES
@@ -28,9 +28,7 @@ START_S = 300.0
 DOWN_S = 15.0
 """How long a Eureka client that was UP may be DOWN, so that it can deregister."""
 CRASH_MS = 300_000
-"""How long a crash counts."""
-RETURN_MS = 5_000
-"""How long the end of a session does not count as a crash yet, so that a program that was only cut off can return."""
+"""How long a crash is remembered."""
 CRASHES_MAX = 1_000
 """The maximum number of crashes that are remembered for a service."""
 
@@ -49,7 +47,7 @@ class Tally(NamedTuple):
 class _Crash(NamedTuple):
     id: str
     revision: int
-    counts_from_ms: int
+    time_ms: int
 
 
 class Failures:
@@ -105,9 +103,8 @@ class Failures:
             batches = self._node.state.batches(revision, 1)
             if not isinstance(batches, Failure) and batches:
                 crashes = self._crashes.setdefault(service, deque(maxlen=CRASHES_MAX))
-                lost = change.cause in (Cause.CONNECTION_LOST, Cause.SESSION_EXPIRED)
                 time_ms = author_and_time(batches[0].stamp)[1]
-                crashes.append(_Crash(key[1], revision, time_ms + lost * RETURN_MS))
+                crashes.append(_Crash(key[1], revision, time_ms))
 
     def _rank_on_return(self, change: Change) -> int:
         """Returns the revision of a running program's first registration if the change is its return, or else 0."""
@@ -136,25 +133,23 @@ class Failures:
         return found
 
     def unchanged_s(self, service: str) -> float:
-        """Returns in how many seconds a further failure or crash counts, unless an instance changes."""
-        now_ms = self._node.clock.now_ms()
-        waits_s = ((each.counts_from_ms - now_ms) / 1000 for each in self._crashes.get(service, ()))
-        return min([self.tally(service).until - self._now(), *(s for s in waits_s if s > 0)])
+        """Returns in how many seconds a further failure counts, unless an instance changes."""
+        return self.tally(service).until - self._now()
 
     def health(self, service: str, after_revision: int, *, undecided: bool) -> tuple[int, int]:
-        """Returns how many instances are healthy, and how many are healthy, failed, or crashed after the revision.
+        """Returns how many instances are healthy, and how many are healthy or have failed.
 
-        With `undecided`, the instances that are still starting, or that may still return, are assumed to fail.
+        The instances that are still starting count as failed with `undecided`, and if several instances have crashed
+        after the revision. A crash itself never counts, because a program that exits at a deployment looks the same.
         """
-        tally, now_ms = self.tally(service), self._node.clock.now_ms()
-        healthy, failed = tally.healthy, tally.failed + undecided * tally.undecided
+        tally, since_ms = self.tally(service), self._node.clock.now_ms() - CRASH_MS
         crashes = sum(
-            each.revision > after_revision
-            and now_ms - CRASH_MS < each.counts_from_ms <= now_ms + undecided * RETURN_MS
+            each.revision > after_revision and each.time_ms > since_ms
             for each in self._crashes.get(service, ())
         )
         # Single crashes happen without any flag, whereas a flag that causes one soon causes another.
-        return healthy, healthy + failed + (0 if crashes == 1 and healthy else crashes)
+        failed = tally.failed + (tally.undecided if undecided or crashes > 1 else 0)
+        return tally.healthy, tally.healthy + failed
 
 
 def _withdrawn(instance: Instance) -> bool:

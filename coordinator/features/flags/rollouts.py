@@ -255,7 +255,7 @@ class RolloutRunner:
             if stored.name not in self._waiting:
                 self._waiting.add(stored.name)
                 log.info(
-                    "a rollout's step waits for starting or lost instances",
+                    "a rollout's step waits for starting instances",
                     flag=stored.name,
                     reason=doubt,
                 )

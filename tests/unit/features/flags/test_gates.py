@@ -43,8 +43,11 @@ class Shop:
     def fifth(self):
         return next(iter(self.consul.hosted.catalog.service("shop")[4:]), None)
 
+    def rollout(self):
+        return json.loads(self.consul.node.state.get(b"/flags/a").value)["rollout"]
+
     def reason(self):
-        return json.loads(self.consul.node.state.get(b"/flags/a").value)["rollout"].get("stopped")
+        return self.rollout().get("stopped")
 
     async def goes_on(self, status):
         """Waits until the fifth instance has a status (None: is gone), and checks that the rollout survives that."""
@@ -52,17 +55,16 @@ class Shop:
         await idle(3 * rollouts.QUIET_S)
         assert not self.reason()
 
-    async def stops(self, counts="4 of 5"):
+    async def stops(self):
         await until(self.reason)
-        assert self.reason().startswith(counts)
+        assert self.reason().startswith("4 of 5")
 
     async def resume(self):
         await self.ask("PATCH", "/api/v1/flags/a", {"rollout": {"percent": 50}})
 
 
 @pytest.fixture
-async def shop(monkeypatch):
-    monkeypatch.setattr(failures, "RETURN_MS", 0)
+async def shop():
     gateways = "health checks", "HTTP API", "Eureka clients", "feature flags"
     async with serving(gateways=gateways) as consul:
         shop = Shop(consul)
@@ -166,15 +168,13 @@ async def crash(shop, state="passing", definition=PLACE):
 async def test_repeated_crashes_stop_a_rollout_until_it_is_resumed(shop):
     for state in "draining", "passing", "starting":
         await crash(shop, state)
-    await shop.stops("4 of 6")
+    await start(shop, "starting")
+    await shop.stops()
     await shop.resume()
-    await shop.goes_on(None)
+    await shop.goes_on("starting")
 
 
 async def test_a_step_waits_while_instances_start(shop):
-    def percent():
-        return json.loads(shop.consul.node.state.get(b"/flags/a").value)["rollout"]["percent"]
-
     await shop.register("starting")
     await shop.goes_on("starting")
     steps = {"steps": [{"percent": 100, "after_s": 1}]}
@@ -182,22 +182,20 @@ async def test_a_step_waits_while_instances_start(shop):
         await shop.put("/flags/a", FLAG | {"rollout": FLAG["rollout"] | steps})
         await until(lambda: any("step waits" in each["event"] for each in lines))
     await shop.goes_on("starting")
-    assert percent() == 50
+    assert shop.rollout()["percent"] == 50
     await shop.register("passing")
-    await until(lambda: percent() == 100)
+    await until(lambda: shop.rollout()["percent"] == 100)
 
 
-async def test_a_step_waits_for_the_return_of_lost_instances(shop, monkeypatch):
-    monkeypatch.setattr(failures, "RETURN_MS", 60_000)
+async def test_programs_that_just_exit_neither_stop_nor_delay_a_rollout(shop, monkeypatch):
     steps = {"steps": [{"percent": 100, "after_s": 3600}]}
     await shop.put("/flags/a", FLAG | {"rollout": FLAG["rollout"] | steps})
-    for _ in range(2):
+    for _ in range(3):
         await crash(shop)
         await shop.goes_on(None)
-    with capture_logs() as lines:
-        monkeypatch.setattr(shop.consul.node.ages, "age_ms", lambda _: 3_600_000)
-        await shop.register()
-        await until(lambda: any("step waits" in each["event"] for each in lines))
+    monkeypatch.setattr(shop.consul.node.ages, "age_ms", lambda _: 3_600_000)
+    await shop.register()
+    await until(lambda: shop.rollout()["percent"] == 100)
 
 
 async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
@@ -205,25 +203,15 @@ async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
         await shop.consul.put("agent/service/register", SERVICE)
         await shop.goes_on("critical")
         await shop.consul.put("agent/service/deregister/new")
-    await shop.stops("4 of 6")
+    await shop.consul.put("agent/service/register", SERVICE)
+    await shop.stops()
 
 
 async def test_a_program_that_returns_after_a_lost_session_has_not_crashed(shop):
     returning = PLACE | {"first_revision": shop.consul.node.state.revision + 1}
     for definition in PLACE, returning, returning:
-        await crash(shop, definition=definition)
+        await crash(shop, "starting", definition)
         await shop.goes_on(None)
-
-
-async def test_a_lost_session_counts_after_the_time_to_return(shop, monkeypatch):
-    monkeypatch.setattr(failures, "RETURN_MS", 60_000)
-    for _ in range(2):
-        await crash(shop)
-        await shop.goes_on(None)
-    monkeypatch.setattr(failures, "RETURN_MS", 100)
-    for _ in range(2):
-        await crash(shop)
-    await shop.stops("4 of 6")
 
 
 async def test_crashes_that_are_far_apart_stop_nothing(shop, monkeypatch):
@@ -233,7 +221,8 @@ async def test_crashes_that_are_far_apart_stop_nothing(shop, monkeypatch):
     later_ms = clock.now_ms() + failures.CRASH_MS
     monkeypatch.setattr(type(clock), "now_ms", lambda _: later_ms)
     await crash(shop)
-    await shop.goes_on(None)
+    await start(shop, "starting")
+    await shop.goes_on("starting")
 
 
 async def test_restarts_within_the_ttl_are_crashes(shop):
@@ -242,7 +231,7 @@ async def test_restarts_within_the_ttl_are_crashes(shop):
         await shop.goes_on("starting")
         await shop.put("/services/shop/state/new", {"state": "passing"}, session)
     await start(shop, "starting")
-    await shop.stops("4 of 6")
+    await shop.stops()
 
 
 @pytest.mark.ci
