@@ -59,6 +59,11 @@ class Dialer:
                 task.cancel()
             await asyncio.gather(*losers, return_exceptions=True)
 
+    @property
+    def has_connected(self) -> bool:
+        """Whether an attempt has called `commit`."""
+        return self._committed is not None
+
     def commit(self) -> None:
         """Cancels all other attempts. An attempt calls this once connected, so only one address gets the request."""
         self._committed = asyncio.current_task()

@@ -62,8 +62,6 @@ class Prober:
         ends_at = asyncio.get_running_loop().time() + check.timeout_s
         try:
             failure = await self._probe(check, ends_at)
-        except TimeoutError:
-            failure = Unreached(f"no answer within {check.timeout_s:g} s")
         except BadAnswer as error:
             failure = str(error)
         except Outside as error:
@@ -94,11 +92,18 @@ class Prober:
             raise
 
     async def _probe_awake(self, check: Check, target: Target, dialer: Dialer) -> str | None:
+        # Other members repeat an `Unreached` probe, but must not repeat the side effects of a request that has arrived.
+        has_effects = isinstance(target, HttpTarget) and target.method not in ("GET", "HEAD")
         try:
             return await self._probe_target(check, target, dialer)
         except TimeoutError:
             if asyncio.get_running_loop().time() > dialer.ends_at + LATE_S:
                 raise NotRun("this node hung") from None
+            failure = f"no answer within {check.timeout_s:g} s"
+            return failure if has_effects and dialer.has_connected else Unreached(failure)
+        except Unreachable as error:
+            if has_effects and dialer.request_was_sent:
+                return str(error)
             raise
 
     async def _probe_target(self, check: Check, target: Target, dialer: Dialer) -> str | None:

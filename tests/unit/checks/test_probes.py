@@ -37,6 +37,14 @@ async def test_a_silent_target_times_out(kind: str) -> None:
         assert isinstance(await probe(made, aim.port, kind=kind), Unreached)
 
 
+async def test_other_members_are_not_to_repeat_a_post_that_has_arrived() -> None:
+    async with prober() as made, target(silent=True) as aim:
+        wrong = await probe(made, aim.port, kind="http", method="POST", timeout_ms=200)
+        assert wrong == "no answer within 0.2 s" and not isinstance(wrong, Unreached)
+        await aim.shut()
+        assert isinstance(await probe(made, aim.port, kind="http", method="POST"), Unreached)
+
+
 async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
     need_addresses("127.0.0.2")
 
