@@ -51,6 +51,8 @@ RETRY_S = 1.0
 RETRY_S_MAX = 10.0
 PATIENCE = 6
 """The timeout of a refresh, as a multiple of `webhook_request_ms`."""
+CONNECT_S = 4.0
+"""The time to connect to one port. It is short, because a firewall may admit only the management port."""
 START_S = 300.0
 """The longest time that a program is expected to take from reading its configuration to registering."""
 ROUNDS = 3
@@ -330,7 +332,7 @@ class Refresher:
 
     async def _request(self, instance: Instance, record: Record) -> str:
         """Tries the URLs of an instance, and returns the one that accepted the request. Raises NotDelivered."""
-        errors = []
+        errors, accepted = [], ""
         for url in urls_of(instance):
             if uses_eureka(instance) and instance.healthy:
                 until_ms = self._node.clock.now_ms() + int(self._timeout_s * 1000)
@@ -338,21 +340,32 @@ class Refresher:
                     record_key(instance.service, instance.id), replace(record, until_ms=until_ms)
                 )
             try:
-                sender = Sender(parse_url(url), b"", self._resolver, self._timeout_s)
+                sender = Sender(
+                    parse_url(url), b"", self._resolver, self._timeout_s, connect_s=CONNECT_S
+                )
                 try:
                     await sender.send(secrets.token_hex(8), b"{}")
                 finally:
                     await sender.close()
-                return url
+                # Spring answers with a list of changed properties. Other answers may come from a handler for all paths.
+                accepted = url
+                if sender.answer.startswith(b"["):
+                    break
             except InvalidCheck as error:
                 errors.append(str(error))
             except NotDelivered as error:
                 errors.append(str(error))
-                # A program that is slow, busy or restarting has not moved its endpoint to another port.
-                busy = (error.timed_out or error.status == 503) and not record.url
-                if busy or (url == record.url and not 300 <= error.status < 500):
+                # A program that is slow, busy or restarting has not moved its endpoint to another port. An unknown main
+                # port counts as busy only once, because it may treat all paths so.
+                busy = error.timed_out or error.status == 503
+                first = not (record.url or record.error)
+                known = url == record.url and not 300 <= error.status < 500
+                if known or (busy and (first or accepted)):
+                    accepted = ""
                     break
-        raise NotDelivered("; at management.port: ".join(errors))
+        if not accepted:
+            raise NotDelivered("; at management.port: ".join(errors))
+        return accepted
 
     async def _save(self, key: bytes, record: Record) -> bool:
         """Stores a record if it has changed, and returns whether it is stored."""

@@ -107,7 +107,11 @@ class Sender:
         resolver: Resolver,
         timeout_s: float,
         now_s: Callable[[], float] = time.time,
+        connect_s: float | None = None,
     ) -> None:
+        self.answer = b""
+        """The start of the body of the last 2xx answer."""
+        self._connect_s = connect_s
         self._now_s = now_s
         self._target = target
         self._key = key
@@ -129,7 +133,7 @@ class Sender:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(limit=ATTEMPTS_MAX, keepalive_timeout=KEEP_ALIVE_S),
                 cookie_jar=aiohttp.DummyCookieJar(),
-                timeout=aiohttp.ClientTimeout(total=None, sock_connect=None),
+                timeout=aiohttp.ClientTimeout(total=None, sock_connect=self._connect_s),
                 headers={
                     "User-Agent": USER_AGENT,
                     "Content-Type": "application/json",
@@ -200,7 +204,7 @@ class Sender:
             ) as response:
                 if not 200 <= (status := response.status) < 300:
                     raise NotDelivered(f"status {status}", status, retry_after_s(response.headers))
-                await _skip(response)
+                self.answer = await _read(response)
                 return status
         except (aiohttp.ClientError, ValueError) as error:
             raise NotDelivered(
@@ -218,11 +222,12 @@ async def _commit(_: object, trace: SimpleNamespace, __: object) -> None:
     trace.trace_request_ctx["dialer"].commit()
 
 
-async def _skip(response: aiohttp.ClientResponse) -> None:
-    """Reads an answer to its end, or closes the connection if the answer is too long."""
-    size = 0
+async def _read(response: aiohttp.ClientResponse) -> bytes:
+    """Returns the body of an answer. If that is too long, returns its start and closes the connection."""
+    body = b""
     while chunk := await response.content.readany():
-        size += len(chunk)
-        if size > ANSWER_SIZE_BYTES_MAX:
+        body += chunk
+        if len(body) > ANSWER_SIZE_BYTES_MAX:
             response.close()
-            return
+            break
+    return body[:ANSWER_SIZE_BYTES_MAX]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from contextlib import AsyncExitStack
 
 import aiohttp
@@ -31,7 +32,7 @@ class EurekaProgram(Program):
     def __init__(self, scene):
         super().__init__()
         self.scene, self.count, self.proceed = scene, 0, asyncio.Event()
-        self.metadata = {"refresh": "/r"}
+        self.metadata, self.reply = {"refresh": "/r"}, []
         self.proceed.set()
 
     async def report(self, status="UP"):
@@ -58,7 +59,7 @@ class EurekaProgram(Program):
             self.count += 1
             await self.proceed.wait()
             await self.report()
-        return web.json_response([], status=self.status)
+        return web.json_response(self.reply, status=self.status)
 
     @property
     def record(self):
@@ -189,7 +190,11 @@ async def test_the_last_instance_can_leave_before_and_after_a_refresh(scene, ref
 
 
 @pytest.mark.parametrize("status", [200, 503, 401, 404, 500])
-async def test_the_announced_port_is_tried_only_if_the_main_one_lacks_the_path(scene, status):
+async def test_the_announced_port_is_tried_only_if_the_main_one_lacks_the_path(
+    scene, status, monkeypatch
+):
+    monkeypatch.setattr(refresh, "RETRY_S", 60)
+    monkeypatch.setattr(refresh, "RETRY_S_MAX", 60)
     announced = await scene.stack.enter_async_context(Program().running())
     program = await scene.program(**{"management.port": str(announced.port)})
     program.status = status
@@ -197,6 +202,41 @@ async def test_the_announced_port_is_tried_only_if_the_main_one_lacks_the_path(s
     await scene.change()
     await until(lambda: program.record.error or program.is_current())
     assert announced.paths.empty() is (status in (200, 503))
+
+
+@pytest.mark.parametrize(
+    ("main", "management", "accepted_by"),
+    [(200, 200, "management"), (503, 200, "management"), (200, 404, "main"), (200, 503, None)],
+)
+async def test_a_main_port_may_answer_all_paths(scene, main, management, accepted_by):
+    announced = await scene.stack.enter_async_context(Program().running())
+    program = await scene.program(**{"management.port": str(announced.port)})
+    program.status, program.reply, announced.status = main, {"page": "home"}, management
+    await scene.begin_refreshes()
+    await scene.change()
+    await announced.next()
+    if accepted_by is None:
+        await until(lambda: "status 503" in program.record.error)
+    else:
+        await until(program.is_current)
+        assert (f":{program.port}/" in program.record.url) is (accepted_by == "main")
+
+
+async def test_a_main_port_behind_a_firewall_is_soon_skipped(scene, monkeypatch):
+    monkeypatch.setattr(refresh, "CONNECT_S", 0.2, raising=False)
+    announced = await scene.stack.enter_async_context(Program().running())
+    # Like a firewall, a socket with a full backlog ignores further connections.
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as full,
+        socket.create_connection(full.getsockname()),
+    ):
+        program = EurekaProgram(scene)
+        program.port = full.getsockname()[1]
+        program.metadata["management.port"] = str(announced.port)
+        await program.report()
+        await scene.begin_refreshes()
+        await scene.change()
+        await announced.next()
 
 
 async def test_just_after_a_refresh_only_a_status_is_ignored(scene, monkeypatch):
