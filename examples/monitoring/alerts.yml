@@ -23,8 +23,11 @@ groups:
             {{- else }}the service {{ $labels.service }} has no healthy instance{{ end }}
           runbook: docs/operate/monitoring.md#alerts-on-teams-and-clients
 
+      # While any node answers, a job counts only if it has had a node, because other jobs may have similar names.
       - alert: CoordinatorDown
-        expr: max by (job) (up{job=~"coordinator.*"}) == 0
+        expr: >-
+          (max by (job) (up{job=~"coordinator.*"}) == 0 unless on () coordinator_has_leader)
+          or (max by (job) (up) == 0 and on (job) max_over_time(coordinator_has_leader[24h]))
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -33,8 +36,8 @@ groups:
 
       - alert: CoordinatorTargetsMissing
         expr: >-
-          (max by (job) (max_over_time(up{job=~"coordinator.*"}[1h])) unless max by (job) (up))
-          or on () absent(up{job=~"coordinator.*"})
+          (max by (job) (max_over_time(coordinator_has_leader[1h])) unless max by (job) (up))
+          or on () absent(up{job=~"coordinator.*"} or coordinator_has_leader)
         for: 1m
         labels: {severity: critical}
         annotations:

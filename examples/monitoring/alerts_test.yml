@@ -533,6 +533,7 @@ tests:
     input_series:
       - {series: 'up{job="coordinator", instance="a"}', values: 1 stale}
       - {series: 'up{job="coordinator2", instance="b"}', values: 1x5}
+      - {series: 'coordinator_has_leader{job="coordinator", instance="a"}', values: 1 stale}
     alert_rule_test:
       - {alertname: CoordinatorTargetsMissing, eval_time: 1m}
       - alertname: CoordinatorTargetsMissing
@@ -542,6 +543,32 @@ tests:
             exp_annotations:
               summary: "Prometheus finds no node of coordinator to scrape"
               runbook: docs/operate/monitoring.md#alerts-on-outages
+
+  - name: Only the jobs of nodes count as clusters
+    interval: 1m
+    input_series:
+      - {series: 'up{job="production", instance="a"}', values: 1x5}
+      - {series: 'coordinator_has_leader{job="production", instance="a"}', values: 1x5}
+      - {series: 'up{job="coordinator-ui", instance="a"}', values: 0x2 stale}
+      - {series: 'up{job="coordinator2", instance="a"}', values: 1 0 0 stale}
+      - {series: 'coordinator_has_leader{job="coordinator2", instance="a"}', values: 1 stale}
+    alert_rule_test:
+      - alertname: CoordinatorDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coordinator2}
+            exp_annotations:
+              summary: "no node of coordinator2 answers"
+              runbook: docs/operate/monitoring.md#alerts-on-outages
+
+  - name: No targets are missing if the job of the nodes has another name
+    interval: 1m
+    input_series:
+      - {series: 'up{job="production", instance="a"}', values: 1x5}
+      - {series: 'coordinator_has_leader{job="production", instance="a"}', values: 1x5}
+      - {series: 'up{job="coordinator-ui", instance="a"}', values: 1 stale}
+    alert_rule_test:
+      - {alertname: CoordinatorTargetsMissing, eval_time: 5m}
 
   - name: CoordinatorTargetsMissing from the start
     interval: 1m
