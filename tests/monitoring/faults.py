@@ -56,7 +56,7 @@ def programs_crash(site: Site) -> None:
         assert not site.doctor("services")
     site.expect("SessionsExpire")
     site.expect("ServiceDead", saying="shop")
-    site.diagnosed("services", "warning: The service shop has lost")
+    site.diagnosed("services", "info: The service shop has lost")
     site.cluster.ctl("dismiss", "shop")
     wait_until(lambda: not site.doctor("services"))
 
@@ -89,7 +89,7 @@ def a_receiver_fails(site: Site) -> None:
         site.diagnosed("webhooks", f"{id} of the user shop has been failing")
         status = 410
         site.expect("WebhooksGone", saying=id)
-        site.diagnosed("webhooks", f"warning: The webhook {id}")
+        site.diagnosed("webhooks", f"info: The webhook {id} of the user shop is paused")
         status = 204
         site.cluster.ctl("webhook", "resume", id)
         site.wait_resolved({"WebhooksFail", "WebhooksGone"})

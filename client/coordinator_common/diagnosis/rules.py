@@ -473,8 +473,9 @@ def _services(case: _Case) -> _Found:
     for each in case.cluster.failed_services:
         argument = "-- " * each.name.startswith("-") + shlex.quote(each.name)
         if each.cause:
+            # A service is also dead after its programs have just exited, as jobs do.
             yield (
-                "warning",
+                "info",
                 "",
                 f"The service {each.name} has lost all its instances ({each.cause.replace('_', '-')}).",
                 f"Start its programs. If it is not meant to return, run `coordctl dismiss {argument}`.",
@@ -493,8 +494,9 @@ def _webhooks(case: _Case) -> _Found:
         webhook = f"The webhook {each.id}" + f" of the user {each.owner}" * bool(each.owner)
         if each.gone:
             advice = f"Repair its target and run `coordctl webhook resume {each.id}`, or remove the webhook."
+            # A receiver may answer with this status in order to unsubscribe.
             yield (
-                "warning",
+                "info",
                 "",
                 f"{webhook} is paused, because its target answered with status 410.",
                 advice,

@@ -65,6 +65,15 @@ def test_brief_problems_are_no_warning(lasted_s, severity):
     assert [each.severity for each in found if each.check in CHECKS] == [severity] * 3
 
 
+def test_programs_that_have_exited_and_receivers_that_have_unsubscribed_are_no_warning():
+    cluster = facts.Examination(
+        failed_services=(facts.FailedService(cause="connection_lost"),),
+        stuck_webhooks=(facts.StuckWebhook(gone=True),),
+    )
+    found = rules.diagnose(cluster, {}).findings
+    assert [each.severity for each in found if each.check in CHECKS] == ["info"] * 2
+
+
 @pytest.mark.parametrize(
     ("resource", "unit_s"), [("keys", 5), ("writes_per_s", 1), ("open writes", 1)]
 )
