@@ -106,11 +106,8 @@ def list_revoked() -> None:
         for kv in kvs
         if revoked.ID.fullmatch(id := kv.key.removeprefix(revoked.ROOT).decode("latin-1"))
     ]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"revoked": found})
-    else:
-        printer.table(("id", "name"), ([*each.values()] for each in found))
+    rows = ([*each.values()] for each in found)
+    options().printer.listing("revoked", found, ("id", "name"), rows)
 
 
 def _read(file: Path) -> tuple[Identity, bytes]:

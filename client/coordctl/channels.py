@@ -88,19 +88,13 @@ def list_channels(pattern: bytes | None) -> None:
     """
     with options().connect() as client:
         found = client.channels(pattern)
-    printer = options().printer
-    if printer.as_json:
-        rows = [
-            {
-                **output.field("name", each.name),
-                "subscribers": each.subscribers,
-                "rate": round(each.rate, 1),
-            }
-            for each in found
-        ]
-        printer.json({"channels": rows})
-    else:
-        printer.table(
-            ("channel", "subscribers", "messages/s"),
-            ((output.key(each.name), each.subscribers, f"{each.rate:.1f}") for each in found),
-        )
+    items = (
+        {
+            **output.field("name", each.name),
+            "subscribers": each.subscribers,
+            "rate": round(each.rate, 1),
+        }
+        for each in found
+    )
+    rows = ((output.key(each.name), each.subscribers, f"{each.rate:.1f}") for each in found)
+    options().printer.listing("channels", items, ("channel", "subscribers", "messages/s"), rows)

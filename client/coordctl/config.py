@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import click
 
@@ -52,27 +52,23 @@ def _one_profile(value: str) -> str:
     return arguments.text(value)
 
 
-def _profile_option(command: Any) -> Any:
-    return click.option(
-        "-p",
-        "--profile",
-        type=_one_profile,
-        metavar="TEXT",
-        default=DEFAULT_PROFILE,
-        show_default=True,
-        help="The profile (environment) that the document applies to, such as dev or prod. A document of the profile "
-        "named `default` applies to all profiles.",
-    )(command)
-
-
-def _label_option(command: Any) -> Any:
-    return click.option(
-        "--label",
-        type=arguments.text,
-        default=DEFAULT_LABEL,
-        show_default=True,
-        help="The label of the documents, which corresponds to a Git branch in Spring Cloud Config.",
-    )(command)
+_profile_option = click.option(
+    "-p",
+    "--profile",
+    type=_one_profile,
+    metavar="TEXT",
+    default=DEFAULT_PROFILE,
+    show_default=True,
+    help="The profile (environment) that the document applies to, such as dev or prod. A document of the profile "
+    "named `default` applies to all profiles.",
+)
+label_option = click.option(
+    "--label",
+    type=arguments.text,
+    default=DEFAULT_LABEL,
+    show_default=True,
+    help="The label of the documents, which corresponds to a Git branch in Spring Cloud Config.",
+)
 
 
 @click.group(short_help="Shows and changes the configuration of programs.")
@@ -104,37 +100,29 @@ def list_documents(application: str | None) -> None:
         place = place_of(kv.key.removesuffix(NEXT.encode()))
         if place is not None:
             rows.append((place, kv, following))
-    printer = options().printer
-    if printer.as_json:
-        printer.json(
-            {
-                "documents": [
-                    {
-                        "key": kv.name,
-                        "application": place.application,
-                        "profile": place.profile,
-                        "label": place.label,
-                        "revision": kv.mod_revision,
-                        **({"percent": following.percent} if following else {}),
-                    }
-                    for place, kv, following in rows
-                ]
-            }
-        )
-        return
-    printer.table(
-        ("application", "profile", "label", "key", "revision"),
-        (
-            (
-                place.application,
-                place.profile,
-                place.label,
-                output.key(kv.key) + (f" ({following.percent:g} %)" if following else ""),
-                kv.mod_revision,
-            )
-            for place, kv, following in rows
-        ),
+    documents = (
+        {
+            "key": kv.name,
+            "application": place.application,
+            "profile": place.profile,
+            "label": place.label,
+            "revision": kv.mod_revision,
+            **({"percent": following.percent} if following else {}),
+        }
+        for place, kv, following in rows
     )
+    cells = (
+        (
+            place.application,
+            place.profile,
+            place.label,
+            output.key(kv.key) + (f" ({following.percent:g} %)" if following else ""),
+            kv.mod_revision,
+        )
+        for place, kv, following in rows
+    )
+    columns = ("application", "profile", "label", "key", "revision")
+    options().printer.listing("documents", documents, columns, cells)
 
 
 @config.command(short_help="Prints a program's merged settings and their sources.")
@@ -147,7 +135,7 @@ def list_documents(application: str | None) -> None:
     help="A profile that the program runs with, such as prod. Repeat the option or use commas for several profiles; "
     "later profiles take precedence.",
 )
-@_label_option
+@label_option
 @click.option(
     "--next",
     "early",
@@ -214,17 +202,11 @@ def faults(application: str) -> None:
         for each in reports
         if each and "error" in each and isinstance(each.get("profiles"), list)
     ]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"faults": found})
-    else:
-        printer.table(
-            ("instance", "profiles", "error"),
-            (
-                (each.get("instance"), ",".join(map(str, each["profiles"])), each["error"])
-                for each in found
-            ),
-        )
+    rows = (
+        (each.get("instance"), ",".join(map(str, each["profiles"])), each["error"])
+        for each in found
+    )
+    options().printer.listing("faults", found, ("instance", "profiles", "error"), rows)
 
 
 # --- writing ----------------------------------------------------------------------------------------
@@ -269,7 +251,7 @@ _format_option = click.option(
 @click.argument("application", type=arguments.text)
 @click.argument("file", type=click.File("rb"))
 @_profile_option
-@_label_option
+@label_option
 @_format_option
 @shared_options
 def put(application: str, file: BinaryIO, profile: str, label: str, format: str | None) -> None:
@@ -312,7 +294,7 @@ def _find_document(client: Client, application: str, profile: str, label: str) -
 @click.argument("application", type=arguments.text)
 @click.argument("file", type=click.File("rb"), required=False)
 @_profile_option
-@_label_option
+@label_option
 @click.option("--delete", is_flag=True, help="Remove the document's schema.")
 @shared_options
 def schema(application: str, file: BinaryIO | None, profile: str, label: str, delete: bool) -> None:
@@ -331,7 +313,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
 @click.argument("application", type=arguments.text)
 @click.argument("file", type=click.File("rb"), required=False)
 @_profile_option
-@_label_option
+@label_option
 @click.option(
     "--percent",
     type=arguments.percent,

@@ -103,24 +103,19 @@ def history(application: str) -> None:
     """Prints the changes to an application's configuration, newest first, with their authors and times."""
     with options().connect() as client:
         batches = list(_batches(client, application))[::-1]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"changes": list(map(output.batch_json, batches))})
-        return
-    printer.table(
-        ("revision", "time", "author", "change", "key"),
+    rows = (
         (
-            (
-                batch.revision,
-                output.time(event.time),
-                event.author,
-                "put" if event.is_put else "delete",
-                output.key(event.key),
-            )
-            for batch in batches
-            for event in batch.events
-        ),
+            batch.revision,
+            output.time(event.time),
+            event.author,
+            "put" if event.is_put else "delete",
+            output.key(event.key),
+        )
+        for batch in batches
+        for event in batch.events
     )
+    columns = ("revision", "time", "author", "change", "key")
+    options().printer.listing("changes", map(output.batch_json, batches), columns, rows)
 
 
 @click.command(short_help="Compares two revisions of an application's configuration.")

@@ -76,15 +76,12 @@ def list_contexts() -> None:
     """Lists the contexts (saved connection settings). The default context is marked with `*`."""
     stored, out = ContextFile(), printer()
     found = sorted(stored.contexts.items())
-    if out.as_json:
-        listed = [{"name": name, "current": name == stored.current, **each} for name, each in found]
-        out.json({"contexts": listed})
-    else:
-        rows = (
-            ("*" * (name == stored.current), name, each["endpoints"], each.get("user", ""))
-            for name, each in found
-        )
-        out.table(("current", "name", "endpoints", "user"), rows)
+    listed = ({"name": name, "current": name == stored.current, **each} for name, each in found)
+    rows = (
+        ("*" * (name == stored.current), name, each["endpoints"], each.get("user", ""))
+        for name, each in found
+    )
+    out.listing("contexts", listed, ("current", "name", "endpoints", "user"), rows)
 
 
 @context.command("delete")

@@ -49,6 +49,10 @@ PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 
+_revision = click.option(
+    "--revision", type=arguments.number, default=0, help="Read the state at this revision."
+)
+
 
 def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
     """Prints keys as a table."""
@@ -143,9 +147,7 @@ def show_put(result: PutResult) -> None:
 @click.command()
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option("--prefix", is_flag=True, help="Print all keys that start with KEY, as a table.")
-@click.option(
-    "--revision", type=arguments.number, default=0, help="Read the state at this revision."
-)
+@_revision
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @click.option("--limit", type=arguments.number, default=0, help="Print at most this many keys.")
 @click.option(
@@ -289,9 +291,7 @@ def fail_not_found(message: str) -> None:
 
 @click.command()
 @click.argument("path", type=arguments.key, default=b"/", shell_complete=completion.keys)
-@click.option(
-    "--revision", type=arguments.number, default=0, help="Read the state at this revision."
-)
+@_revision
 @click.option("--local", is_flag=True, help=LOCAL_HELP)
 @shared_options
 def ls(path: bytes, revision: int, local: bool) -> None:

@@ -45,6 +45,7 @@ ADDRESS_WIDTH_MAX = 259
 """The width of the longest host name with a port. Tables of members use it in place of PADDED_WIDTH_MAX."""
 GAP = "  "
 Json = dict[str, Any]
+Row = Sequence[object]
 
 _ESCAPE_BEGUN = re.compile(r"\\(x[0-9a-f]?|u[0-9a-f]{0,3}|U[0-9a-f]{0,7})?$")
 
@@ -93,17 +94,27 @@ class Printer:
         else:
             print(text, flush=True)
 
-    def result(self, document: Mapping[str, Any], text: str) -> None:
-        """Prints a command's result: `document` as JSON if `as_json` is set, and otherwise `text` as one line."""
+    def result(self, document: Mapping[str, Any], *lines: str) -> None:
+        """Prints a command's result: `document` as JSON if `as_json` is set, and otherwise `lines`."""
         if self.as_json:
             self.json(document)
         else:
-            self.line(text)
+            for line in lines:
+                self.line(line)
+
+    def listing(
+        self, name: str, items: Iterable[Json], columns: Sequence[str], rows: Iterable[Row]
+    ) -> None:
+        """Prints a list: `items` as the JSON field `name` if `as_json` is set, and otherwise `rows` as a table."""
+        if self.as_json:
+            self.json({name: list(items)})
+        else:
+            self.table(columns, rows)
 
     def table(
         self,
         columns: Sequence[str],
-        rows: Iterable[Sequence[object]],
+        rows: Iterable[Row],
         width_max: int = PADDED_WIDTH_MAX,
     ) -> None:
         """Prints a header and one line per row. Prints the first rows of a long table before it reads the others."""

@@ -7,20 +7,20 @@ grant.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from coordctl import arguments, output
+from coordctl.options import CommandT
 from coordctl.survey import examine
 from coordinator_client import Access, Client, Permission, errors
 from coordinator_common import held_purposes, purposes
 from coordinator_common.prefixes import prefix_end
 from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 Span = tuple[bytes, bytes]
 """The key range of a permission. A role has at most one permission for each range."""
 

@@ -6,13 +6,13 @@ import dataclasses
 import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from typing import Any
 
 import click
 
 from coordctl import arguments, output
-from coordctl.options import error_message, options, print_error, shared_options
+from coordctl.options import CommandT, error_message, options, print_error, shared_options
 from coordinator_client import Client, Quota, Usage, errors
 from coordinator_common.sizes import size_text
 
@@ -33,8 +33,6 @@ OF_EACH_MEMBER = ("watches", "subscriptions", "streams", "connections")
 COLUMNS = {name.removesuffix("_bytes"): name for name in (*OF_THE_CLUSTER, *OF_EACH_MEMBER)}
 COLUMNS["writes"] = "writes_per_s"
 RATE_PERIOD_S = 1.0
-
-CommandT = TypeVar("CommandT", bound=Callable[..., None])
 
 
 def count(value: str) -> int | str:
@@ -150,12 +148,9 @@ def list_quotas() -> None:
 
 def show(found: list[Quota]) -> None:
     """Prints quotas, with a row for each limit."""
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"quotas": list(map(quota_json, found))})
-    else:
-        rows = (row for each in found for row in quota_rows(each))
-        printer.table(("kind", "name", "resource", "used", "limit"), rows)
+    rows = (row for each in found for row in quota_rows(each))
+    columns = ("kind", "name", "resource", "used", "limit")
+    options().printer.listing("quotas", map(quota_json, found), columns, rows)
 
 
 def quota_json(found: Quota) -> dict[str, Any]:
@@ -213,14 +208,11 @@ def top(sort: str, limit: int) -> None:
             total["writes_per_s"] += round(written / (now_s - then_s))
     ranked = sorted(totals, key=lambda user: (-totals[user][COLUMNS[sort]], user))[: limit or None]
     shown = [(user, {name: totals[user][name] for name in COLUMNS.values()}) for user in ranked]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"users": [{"user": user, **figures} for user, figures in shown]})
-    else:
-        rows = (
-            (user or "(no login)", *map(cell, figures, figures.values())) for user, figures in shown
-        )
-        printer.table(("user", *list(COLUMNS)[:-1], "writes/s"), rows)
+    items = ({"user": user, **figures} for user, figures in shown)
+    rows = (
+        (user or "(no login)", *map(cell, figures, figures.values())) for user, figures in shown
+    )
+    options().printer.listing("users", items, ("user", *list(COLUMNS)[:-1], "writes/s"), rows)
 
 
 def ask(client: Client, members: list[str]) -> dict[str, tuple[float, tuple[Usage, ...]]]:

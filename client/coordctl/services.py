@@ -540,16 +540,22 @@ def show_change(change: Change, names: ServiceNames) -> None:
     )
 
 
-@click.command()
-@click.argument("service", type=arguments.text, shell_complete=completion.services)
-@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
-@click.option(
+_note = click.option(
     "--note",
     default="",
     type=arguments.text,
     help="The reason for the change, which other users can see.",
 )
-@click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
+_off = click.option(
+    "--off", is_flag=True, help="Put the instance back into service (state passing)."
+)
+
+
+@click.command()
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
+@_note
+@_off
 @shared_options
 def drain(service: str, instance: str, note: str, off: bool) -> None:
     """Marks INSTANCE of SERVICE as draining.
@@ -564,13 +570,8 @@ def drain(service: str, instance: str, note: str, off: bool) -> None:
 @click.command()
 @click.argument("service", type=arguments.text, shell_complete=completion.services)
 @click.argument("instance", type=arguments.text, shell_complete=completion.instances)
-@click.option(
-    "--note",
-    default="",
-    type=arguments.text,
-    help="The reason for the change, which other users can see.",
-)
-@click.option("--off", is_flag=True, help="Put the instance back into service (state passing).")
+@_note
+@_off
 @shared_options
 def maintenance(service: str, instance: str, note: str, off: bool) -> None:
     """Puts INSTANCE of SERVICE into maintenance mode. Clients don't use it until its state changes.
@@ -617,12 +618,8 @@ def dismiss(service: str) -> None:
 def set_state(service: str, instance: str, status: str, note: str) -> None:
     with options().connect() as client:
         client.set_instance_state(service, instance, status, note)
-    printer = options().printer
-    if printer.as_json:
-        state = {"status": status, "note": note}
-        printer.json({"service": service, "id": instance, "state": state})
-    else:
-        printer.line(f"{service}  {instance}  {status}")
+    document = {"service": service, "id": instance, "state": {"status": status, "note": note}}
+    options().printer.result(document, f"{service}  {instance}  {status}")
 
 
 @click.command()
@@ -663,12 +660,6 @@ A load balancer must ask for the instances, or it may get itself as a backend:
 
 
 def show_proxies(service: str, found: tuple[Instance, ...]) -> None:
-    printer = options().printer
-    if printer.as_json:
-        shown = [output.instance_json(proxy) for proxy in found]
-        printer.json({"service": service, "proxies": shown})
-        return
-    for proxy in found:
-        printer.line(f"{service}  {proxy.id}  {proxy.endpoint}")
-    if not found:
-        printer.line(f"{service} has no proxies")
+    document = {"service": service, "proxies": list(map(output.instance_json, found))}
+    lines = [f"{service}  {proxy.id}  {proxy.endpoint}" for proxy in found]
+    options().printer.result(document, *(lines or [f"{service} has no proxies"]))

@@ -91,12 +91,9 @@ def list_sessions(local: bool) -> None:
         found = client.sessions(local=local)
         named = any("service" in record.metadata for record in found)
         names = service_names(client, local=local) if named else ServiceNames()
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"sessions": [output.session_json(record) for record in found]})
-    else:
-        rows = (session_row(record, names) for record in found)
-        printer.table(("id", "ttl", "grace", "keys", "metadata"), rows)
+    rows = (session_row(record, names) for record in found)
+    columns = ("id", "ttl", "grace", "keys", "metadata")
+    options().printer.listing("sessions", map(output.session_json, found), columns, rows)
 
 
 def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...]:

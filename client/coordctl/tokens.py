@@ -44,11 +44,8 @@ def list_tokens() -> None:
     """Lists all tokens, without their secrets."""
     with options().connect() as client:
         found = [_json(each) for each in client.api_tokens()]
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"tokens": found})
-    else:
-        printer.table(("id", "user", "created", "description"), ([*t.values()] for t in found))
+    columns = ("id", "user", "created", "description")
+    options().printer.listing("tokens", found, columns, ([*each.values()] for each in found))
 
 
 @token.command("revoke")

@@ -52,12 +52,8 @@ def add(
         created = client.create_webhook(
             url, prefix=prefix, key=exact, service=service, start_revision=start or 0
         )
-    printer = options().printer
-    if printer.as_json:
-        printer.json({**webhook_json(created), "secret": created.secret})
-    else:
-        printer.line(f"added webhook {created.id}")
-        printer.line(f"secret {created.secret}")
+    document = {**webhook_json(created), "secret": created.secret}
+    options().printer.result(document, f"added webhook {created.id}", f"secret {created.secret}")
 
 
 @webhook.command("list")
@@ -66,12 +62,9 @@ def list_webhooks() -> None:
     """Lists webhooks, each with its state and its last delivery."""
     with options().connect() as client:
         found = client.webhooks()
-    printer = options().printer
-    if printer.as_json:
-        printer.json({"webhooks": list(map(webhook_json, found))})
-    else:
-        columns = ("id", "url", "keys", "owner", "state", "behind", "last delivery", "result")
-        printer.table(columns, map(webhook_row, found))
+    columns = ("id", "url", "keys", "owner", "state", "behind", "last delivery", "result")
+    rows = map(webhook_row, found)
+    options().printer.listing("webhooks", map(webhook_json, found), columns, rows)
 
 
 @webhook.command("show")
@@ -173,12 +166,8 @@ def remove(id: str) -> None:
 def change(id: str, done: str, *, paused: bool | None = None, url: str | None = None) -> None:
     with options().connect() as client:
         changed = client.change_webhook(id, paused=paused, url=url)
-    printer = options().printer
-    if printer.as_json:
-        printer.json(webhook_json(changed))
-    else:
-        still = "; it is still paused" if url and changed.state == "paused" else ""
-        printer.line(f"{done} webhook {id}{still}")
+    still = "; it is still paused" if url and changed.state == "paused" else ""
+    options().printer.result(webhook_json(changed), f"{done} webhook {id}{still}")
 
 
 def selection(found: Webhook) -> str:

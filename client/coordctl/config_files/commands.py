@@ -6,11 +6,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import click
 
 from coordctl import arguments, output
+from coordctl.config import label_option
 from coordctl.config_files.folder import Folder, read_folder
 from coordctl.config_files.layout import (
     Match,
@@ -36,7 +37,6 @@ from coordinator_common.configuration import review
 from coordinator_common.configuration.changes import show_difference
 from coordinator_common.configuration.documents import FORMATS
 from coordinator_common.configuration.keys import (
-    DEFAULT_LABEL,
     Place,
     place_of,
     prefix_of,
@@ -65,26 +65,15 @@ class Change:
         return "create" if self.before is None else "delete" if self.after is None else "update"
 
 
-def _folder_options(command: Any) -> Any:
-    for option in (
-        click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing."),
-        click.option(
-            "--exclude",
-            multiple=True,
-            metavar="PATTERN",
-            help="Ignore files and folders whose name or path matches this pattern, such as 'ci/*.yml'. May be "
-            "repeated.",
-        ),
-        click.option(
-            "--label",
-            type=arguments.text,
-            default=DEFAULT_LABEL,
-            show_default=True,
-            help="The label of the documents, which corresponds to a Git branch in Spring Cloud Config.",
-        ),
-    ):
-        command = option(command)
-    return command
+_exclude = click.option(
+    "--exclude",
+    multiple=True,
+    metavar="PATTERN",
+    help="Ignore files and folders whose name or path matches this pattern, such as 'ci/*.yml'. May be repeated.",
+)
+_dry_run = click.option(
+    "--dry-run", is_flag=True, help="Show what would change, and change nothing."
+)
 
 
 def _refuse(faults: Iterable[str]) -> NoReturn:
@@ -171,7 +160,9 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
     help="Declare that NAME is an application, to resolve ambiguous file names. For example, order-service.yml could "
     "otherwise be read as the application `order` with the profile `service`. May be repeated.",
 )
-@_folder_options
+@label_option
+@_exclude
+@_dry_run
 @shared_options
 def push(
     directory: Path,
@@ -354,7 +345,9 @@ def _commit(
     metavar="NAME",
     help="Save only this application's documents. May be repeated.  [default: all that you may read]",
 )
-@_folder_options
+@label_option
+@_exclude
+@_dry_run
 @shared_options
 def pull(
     directory: Path,

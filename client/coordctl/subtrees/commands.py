@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
@@ -14,7 +14,6 @@ import click
 from coordctl import arguments, completion
 from coordctl.options import (
     EXIT_FAILED,
-    CommandT,
     Options,
     connection_words,
     given_options,
@@ -77,26 +76,18 @@ _to = click.option(
     help="Replace the selected prefix with this one in the keys that are written. For example, with the prefix /shop/ "
     "and --to /test/, the key /shop/a is written as /test/a. The keys in the source are not renamed.",
 )
-
-
-def _other_cluster(command: CommandT) -> CommandT:
-    decorators: tuple[Callable[[CommandT], CommandT], ...] = (
-        click.option(
-            "--to-endpoints",
-            type=arguments.text,
-            metavar="HOST:PORT,…",
-            help="The endpoints of the destination cluster, if TO is in another cluster.",
-        ),
-        click.option(
-            "--to-context",
-            type=arguments.text,
-            metavar="NAME|DIR/",
-            help="The context (saved connection settings) of the destination cluster, if TO is in another cluster.",
-        ),
-    )
-    for decorate in decorators:
-        command = decorate(command)
-    return command
+_to_endpoints = click.option(
+    "--to-endpoints",
+    type=arguments.text,
+    metavar="HOST:PORT,…",
+    help="The endpoints of the destination cluster, if TO is in another cluster.",
+)
+_to_context = click.option(
+    "--to-context",
+    type=arguments.text,
+    metavar="NAME|DIR/",
+    help="The context (saved connection settings) of the destination cluster, if TO is in another cluster.",
+)
 
 
 class _Places(ExitStack):
@@ -309,7 +300,8 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
 @click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
 @_revision
 @_from_file
-@_other_cluster
+@_to_context
+@_to_endpoints
 @_overwrite
 @_skip_existing
 @_delete
@@ -357,7 +349,8 @@ def cp(
 @click.command(short_help="Moves a key, or all keys below a prefix.")
 @click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
 @click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
-@_other_cluster
+@_to_context
+@_to_endpoints
 @_overwrite
 @_dry_run
 @shared_options
@@ -410,7 +403,8 @@ def mv(
     metavar="FILE",
     help="Read TO from an export or a backup.",
 )
-@_other_cluster
+@_to_context
+@_to_endpoints
 @shared_options
 def diff(
     old: bytes,

@@ -16,7 +16,7 @@ from coordctl.options import warn
 from coordctl.permissions import layout_of
 from coordctl.subtrees import backups
 from coordinator_client import Client, errors
-from coordinator_client._model.calls import Method, Reply, Request, method_of
+from coordinator_client._model.calls import HISTORY, Method, Reply, Request, method_of
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.configuration.text import InvalidDocument, encoding_of
@@ -29,7 +29,6 @@ from coordinator_common.subtrees.reach import Coverage, common_start, in_consul
 READ = method_of(pb.ReadSubtreeRequest, pb.ReadSubtreeResponse)
 WRITE = method_of(pb.WriteSubtreeRequest, pb.WriteSubtreeResponse)
 LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
-HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
 KEYS_AT_ONCE = 100
 
 
