@@ -1,4 +1,4 @@
-"""The credentials that imports, exports and bridges send to Consul's API."""
+"""The credentials that imports, exports and bridges send to Consul's API, and the options that they share for it."""
 
 from __future__ import annotations
 
@@ -8,6 +8,17 @@ import os
 import click
 
 TOKEN_SIZE_BYTES_MAX = 64 * 1024
+
+CONSUL_NODES = (
+    "The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
+    "as host:port,..."
+)
+TOKEN = click.option(
+    "--token",
+    default="",
+    envvar="COORDINATOR_TOKEN",
+    help="A token from `coordctl token`, if Coordinator has authentication on.  [default: $COORDINATOR_TOKEN]",
+)
 
 
 def token_headers(token: str, system: str = "Coordinator") -> dict[str, str]:

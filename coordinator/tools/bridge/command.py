@@ -24,7 +24,7 @@ from coordinator.tools.bridge.eureka import Eureka
 from coordinator.tools.bridge.registry import OURS, Mixed, Registry, Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
 from coordinator.tools.connection_faults import HTTP, Probe
-from coordinator.tools.consul_login import consul_headers, token_headers
+from coordinator.tools.consul_login import CONSUL_NODES, TOKEN, consul_headers, token_headers
 from coordinator.tools.tls_options import Command, tls_for, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.certificates.tls import CurrentContext, Tls, secured
@@ -85,25 +85,14 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
 @click.option(
     "--from", "source", required=True, help="HTTP addresses of Consul's agents, as host:port,..."
 )
-@click.option(
-    "--to",
-    "target",
-    required=True,
-    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
-    "as host:port,...",
-)
+@click.option("--to", "target", required=True, help=CONSUL_NODES)
 @click.option(
     "--consul-token",
     envvar="CONSUL_HTTP_TOKEN",
     help="A Consul ACL token that may read all nodes, and write all services.  [default: $CONSUL_HTTP_TOKEN, or the "
     "content of $CONSUL_HTTP_TOKEN_FILE]",
 )
-@click.option(
-    "--token",
-    default="",
-    envvar="COORDINATOR_TOKEN",
-    help="A token from `coordctl token`, if Coordinator has authentication on.  [default: $COORDINATOR_TOKEN]",
-)
+@TOKEN
 @options("Consul")
 def bridge_consul(
     source: str,

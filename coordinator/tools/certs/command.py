@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,21 +26,9 @@ from coordinator_common.printing import visible
 if TYPE_CHECKING:
     from coordinator.tools.certs.authority import Described
 
-EXIT_USAGE = 2
 DAYS_MAX = 36_500
 COMMON_NAME_BYTES_MAX = 64
 """The maximum size of a certificate's common name (RFC 5280, appendix A.1)."""
-
-
-class Verbs(click.Group):
-    """A command group that prints each ConfigError as one line."""
-
-    def invoke(self, ctx: click.Context) -> Any:
-        try:
-            return super().invoke(ctx)
-        except ConfigError as error:
-            click.echo(f"coordinator: {visible(str(error))}", err=True)
-            sys.exit(EXIT_USAGE)
 
 
 def _checked(check: Callable[[str], None]) -> Callable[..., Any]:
@@ -103,7 +90,6 @@ force = click.option("--force", is_flag=True, help="Replace existing files.")
 
 @click.group(
     "certs",
-    cls=Verbs,
     context_settings={"help_option_names": ["-h", "--help"]},
     short_help="Creates a CA and TLS certificates.",
 )

@@ -15,7 +15,7 @@ import click
 from coordinator.naming import split_address
 from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.connection_faults import GRPC, HTTP, JUTE, Probe, Wire
-from coordinator.tools.consul_login import consul_headers, token_headers
+from coordinator.tools.consul_login import CONSUL_NODES, TOKEN, consul_headers, token_headers
 from coordinator.tools.migration.report import Report
 from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
@@ -177,12 +177,7 @@ ZOOKEEPER = options(
 CONSUL = options(
     "Consul",
     PREFIX,
-    click.option(
-        "--token",
-        default="",
-        envvar="COORDINATOR_TOKEN",
-        help="A token from `coordctl token`, if Coordinator has authentication on.  [default: $COORDINATOR_TOKEN]",
-    ),
+    TOKEN,
     click.option(
         "--consul-token",
         envvar="CONSUL_HTTP_TOKEN",
@@ -256,13 +251,7 @@ def export_zookeeper(**given: Any) -> None:
 
 @click.command("import-consul")
 @click.option("--from", "theirs", required=True, help="HTTP addresses of Consul, as host:port,...")
-@click.option(
-    "--to",
-    "ours",
-    required=True,
-    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
-    "as host:port,...",
-)
+@click.option("--to", "ours", required=True, help=CONSUL_NODES)
 @click.option("--keys-only", is_flag=True, help="Copy only keys, and no services.")
 @CONSUL
 def import_consul(**given: Any) -> None:
@@ -275,13 +264,7 @@ def import_consul(**given: Any) -> None:
 
 
 @click.command("export-consul", short_help="Copies Consul's keys back into a running Consul.")
-@click.option(
-    "--from",
-    "ours",
-    required=True,
-    help="The addresses at which one or more Coordinator nodes serve Consul's API (their setting `consul_address`), "
-    "as host:port,...",
-)
+@click.option("--from", "ours", required=True, help=CONSUL_NODES)
 @click.option("--to", "theirs", required=True, help="HTTP addresses of Consul, as host:port,...")
 @CONSUL
 def export_consul(**given: Any) -> None:
