@@ -39,6 +39,13 @@ def position_of(token: str | None) -> bytes:
     return found
 
 
+def number_of(token: str | None, digits_max: int = 9) -> int:
+    """Returns the number in a page token, such as an offset, or 0 if there is no token. Raises RequestError."""
+    if token is not None and not (token.isascii() and token.isdigit() and len(token) <= digits_max):
+        raise invalid("next", "is not one that an earlier page came with")
+    return int(token or 0)
+
+
 def token_of(position: bytes) -> str:
     """Returns the page token for a key. The token needs no escaping in a URL."""
     return base64.urlsafe_b64encode(position).decode().rstrip("=")

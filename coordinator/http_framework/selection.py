@@ -61,17 +61,18 @@ Wait = Annotated[
 ValueLimit = Annotated[
     int, Meta(ge=0, description="Truncate values that are longer than this many bytes.")
 ]
+SelectionKind = Annotated[
+    Literal["key", "prefix", "range"],
+    Meta(
+        description="Whether the field `key` is a single key, a prefix, or the first key of a range."
+    ),
+]
 
 
 class SelectedKeys(Struct, kw_only=True):
     """A key, a prefix or a range of keys, in a form for display. Bytes that are not UTF-8 are escaped."""
 
-    kind: Annotated[
-        Literal["key", "prefix", "range"],
-        Meta(
-            description="Whether the field `key` is a single key, a prefix, or the first key of a range."
-        ),
-    ]
+    kind: SelectionKind
     key: Annotated[str, Meta(description="The key, the prefix, or the start of the range.")]
     end: (
         Annotated[

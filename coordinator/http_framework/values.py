@@ -32,9 +32,16 @@ TextKey = Annotated[
     ),
 ]
 Base64Key = Annotated[str, Meta(description="The key in base64, for a key that is not UTF-8 text.")]
+Base64Prefix = Annotated[
+    str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
+]
 TextValue = Annotated[str, Meta(description="The value, if it is UTF-8 text.")]
 Base64Value = Annotated[
     str, Meta(description="The value in base64, for a value that is not UTF-8 text.")
+]
+Truncated = Annotated[bool, Meta(description="True if the value was truncated.")]
+ValueSize = Annotated[
+    int, Meta(description="The size of the whole value in bytes, before any truncation.")
 ]
 ReadRevision = Annotated[int, Meta(description="The revision at which the data was read.")]
 WriteRevision = Annotated[int, Meta(description="The revision after the request.")]
@@ -51,12 +58,8 @@ class Entry(Struct, kw_only=True):
     key_base64: Base64Key | UnsetType = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    truncated: Annotated[bool, Meta(description="True if the value was truncated.")] | UnsetType = (
-        UNSET
-    )
-    size: Annotated[
-        int, Meta(description="The size of the whole value in bytes, before any truncation.")
-    ]
+    truncated: Truncated | UnsetType = UNSET
+    size: ValueSize
     revision: Annotated[int, Meta(description="The revision of the key's last write.")]
     created: Annotated[int, Meta(description="The revision that created the key.")]
     version: Annotated[

@@ -17,6 +17,7 @@ from coordinator.features.configuration.endpoints import (
     ApplicationPath,
     ProgramLabel,
     ProgramName,
+    RolloutLabels,
     StoredKey,
 )
 from coordinator.features.configuration.jobs import check_document
@@ -293,17 +294,7 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    labels: (
-        Annotated[
-            dict[str, str],
-            Meta(
-                description="Running programs that have all these labels get the document's next version, regardless "
-                "of `percent`. A program declares its labels in the argument `instance_labels` of the Python client's "
-                "`client.config`."
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+    labels: RolloutLabels | UnsetType = UNSET
     cancel: Annotated[
         bool,
         Meta(

@@ -40,6 +40,14 @@ StoredKey = Annotated[str, Meta(description="The key of the document.")]
 Profiles = Annotated[list[str], Meta(description="The profiles that have documents.")]
 ProgramName = Annotated[str, Meta(description="The program's instance name.")]
 ProgramLabel = Annotated[str, Meta(description="The label whose documents the program reads.")]
+RolloutLabels = Annotated[
+    dict[str, str],
+    Meta(
+        description="Running programs that have all these labels get the document's next version, regardless "
+        "of `percent`. A program declares its labels in the argument `instance_labels` of the Python client's "
+        "`client.config`."
+    ),
+]
 
 
 class Application(Struct, kw_only=True):
@@ -119,14 +127,7 @@ class NextReply(Struct, kw_only=True):
             "rolled out."
         ),
     ]
-    labels: Annotated[
-        dict[str, str],
-        Meta(
-            description="Running programs that have all these labels get the document's next version, regardless "
-            "of `percent`. A program declares its labels in the argument `instance_labels` of the Python client's "
-            "`client.config`."
-        ),
-    ]
+    labels: RolloutLabels
     revision: Annotated[int, Meta(description="The revision of the rollout's last change.")]
     etag: ETag
 

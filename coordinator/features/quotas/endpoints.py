@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.values import UserName, WriteRevision, text_of
+from coordinator.http_framework.values import Base64Prefix, UserName, WriteRevision, text_of
 from coordinator.state.commands import Compare, unchanged
 from coordinator_common.quota_keys import Amount, key_of
 
@@ -63,12 +63,7 @@ class Quota(Struct, kw_only=True):
     prefix: Annotated[str | UnsetType, Meta(description="The prefix whose keys are limited.")] = (
         UNSET
     )
-    prefix_base64: (
-        Annotated[
-            str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
-        ]
-        | UnsetType
-    ) = UNSET
+    prefix_base64: Base64Prefix | UnsetType = UNSET
     user: UserName | UnsetType = UNSET
     limits: Annotated[QuotaAmounts, Meta(description="The amounts that are allowed.")]
     used: Annotated[QuotaAmounts, Meta(description="The amounts in use.")]

@@ -15,6 +15,7 @@ from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.values import (
     Base64Key,
+    Base64Prefix,
     Revision,
     TextKey,
     WriteRevision,
@@ -33,9 +34,6 @@ Url = Annotated[
 ]
 TextPrefix = Annotated[
     str, Meta(description="Deliver changes of all keys that begin with this prefix.")
-]
-Base64Prefix = Annotated[
-    str, Meta(description="The prefix in base64, for a prefix that is not UTF-8 text.")
 ]
 Service = Annotated[
     str, Meta(description="Deliver changes of the keys that store this service and its instances.")

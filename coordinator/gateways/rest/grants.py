@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
 from coordinator.http_framework.calls import HttpCall
-from coordinator.http_framework.selection import describe_keys, one_key
+from coordinator.http_framework.selection import SelectionKind, describe_keys, one_key
 from coordinator.http_framework.values import Base64Key, TextKey, bytes_of, text_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.settings.core import Limits
@@ -61,15 +61,7 @@ class Grant(Struct, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
     access: Annotated[AccessName | UnsetType, Meta(description="What the permission allows.")] = (
         UNSET
     )
-    kind: (
-        Annotated[
-            Literal["key", "prefix", "range"],
-            Meta(
-                description="Whether the field `key` is a single key, a prefix, or the first key of a range."
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+    kind: SelectionKind | UnsetType = UNSET
     key: TextKey | UnsetType = UNSET
     key_base64: Base64Key | UnsetType = UNSET
     end: Annotated[str, Meta(description="The exclusive end of a range of keys.")] | UnsetType = (

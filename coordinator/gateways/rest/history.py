@@ -6,10 +6,9 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.errors import invalid
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.paging import HasNext, Limit, Next
+from coordinator.http_framework.paging import HasNext, Limit, Next, number_of
 from coordinator.http_framework.selection import Local, ValueLimit, one_key
 from coordinator.http_framework.values import (
     Base64Value,
@@ -17,6 +16,8 @@ from coordinator.http_framework.values import (
     ChangeTime,
     Id,
     TextValue,
+    Truncated,
+    ValueSize,
     shorten,
     signature,
     text_of,
@@ -49,12 +50,8 @@ class Version(Struct, kw_only=True):
     ) = UNSET
     value: TextValue | UnsetType = UNSET
     value_base64: Base64Value | UnsetType = UNSET
-    truncated: Annotated[bool, Meta(description="True if the value was truncated.")] | UnsetType = (
-        UNSET
-    )
-    size: Annotated[
-        int, Meta(description="The size of the whole value in bytes, before any truncation.")
-    ] = 0
+    truncated: Truncated | UnsetType = UNSET
+    size: ValueSize = 0
     session: (
         Annotated[Id, Meta(description="The id of the session that owned this version of the key.")]
         | UnsetType
@@ -70,21 +67,14 @@ class History(Struct, kw_only=True):
 
 async def read_history(call: HttpCall, query: HistoryQuery) -> History:
     """Lists the retained versions of a key, newest first, each with its author and time."""
-    selector, before = Selector(one_key(call.node.limits, query.key)), _before(query.next)
+    selector = Selector(one_key(call.node.limits, query.key))
+    before = number_of(query.next, digits_max=18)
     await call.read(local=query.local)
     found, more = list_versions(call.node, selector, before, query.limit)
     versions = [_version(kv, cause, query.value_limit) for kv, cause in found]
     return History(
         versions=versions, next=str(versions[-1].revision) if more and versions else UNSET
     )
-
-
-def _before(next: str | None) -> int:
-    if next is None:
-        return 0
-    if not (next.isascii() and next.isdigit() and len(next) < 19):
-        raise invalid("next", "is not one that an earlier page came with")
-    return int(next)
 
 
 def _version(kv: KeyValue, cause: Cause, value_limit: int | None) -> Version:

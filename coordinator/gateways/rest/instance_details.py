@@ -22,7 +22,7 @@ from coordinator.catalog.writing.instance_sessions import metadata_of, session_w
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.last_healthy import impact_of
-from coordinator.gateways.rest.services import Instance, check_id, describe
+from coordinator.gateways.rest.services import Explanation, Instance, check_id, describe
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.catalog_reads import CheckState, catch_up
 from coordinator.http_framework.conditions import ETag
@@ -76,15 +76,7 @@ class InstanceChange(Struct, kw_only=True):
     time: ChangeTime | UnsetType = UNSET
     author: Annotated[str | UnsetType, Meta(description="The user who made the change.")] = UNSET
     cause: Annotated[str, Meta(description="Why the instance was removed.")] | UnsetType = UNSET
-    explanation: (
-        Annotated[
-            str,
-            Meta(
-                description="Why the instance's session expired, if the node that replies knows the reason."
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+    explanation: Explanation | UnsetType = UNSET
     fields: (
         Annotated[
             list[str], Meta(description="The names of the instance's fields that were changed.")

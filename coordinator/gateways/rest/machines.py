@@ -16,7 +16,7 @@ from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.last_healthy import impact_of
-from coordinator.gateways.rest.overview import Partial, position_in
+from coordinator.gateways.rest.overview import Partial
 from coordinator.gateways.rest.services import AttentionFirst, Instance, describe
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.catalog_reads import (
@@ -28,7 +28,7 @@ from coordinator.http_framework.catalog_reads import (
 )
 from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.http_framework.endpoints import Endpoint, Reply
-from coordinator.http_framework.paging import HasNext, Limit, Next
+from coordinator.http_framework.paging import HasNext, Limit, Next, number_of
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access
@@ -191,7 +191,7 @@ class MachineApi:
 
     async def read_machine(self, call: HttpCall, query: MachineQuery) -> Machine:
         """Returns the instances that run on a machine, regardless of the API through which they were registered."""
-        start, node = position_in(query.next), call.node
+        start, node = number_of(query.next), call.node
         found = await _find(call, query)
         impact = await impact_of(call, found.instances)
         machine = Machine(

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.catalog.writing import machines
-from coordinator.errors import invalid
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.services import VALUES_SHOWN, count_some
 from coordinator.http_framework.calls import HttpCall
@@ -24,7 +23,7 @@ from coordinator.http_framework.catalog_reads import (
     display_names,
 )
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.paging import HasNext, Next
+from coordinator.http_framework.paging import HasNext, Next, number_of
 from coordinator.http_framework.selection import Search, finds
 from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer
@@ -232,7 +231,7 @@ class Tables:
         A service that has lost all its instances has the health `dead` if those instances failed, and `empty` if they
         did not.
         """
-        start = position_in(query.next)
+        start = number_of(query.next)
         await catch_up(call)
         catalog, entries, slicer = call.caller.catalog, [], TimeSlicer(call.node.user)
         if len(self._services) > 2 * len(self._system.catalog.services()):
@@ -258,7 +257,7 @@ class Tables:
         `search` finds machines by address, by name, or by a service that runs on them. `text` also finds them by the
         fields `health`, `states` and `interfaces`.
         """
-        start = position_in(query.next)
+        start = number_of(query.next)
         await catch_up(call)
         found = await machines.list_machines(call.caller.catalog, call.node.user)
         slicer = TimeSlicer(call.node.user)
@@ -325,13 +324,6 @@ def _terms(row: Row) -> Iterator[str]:
 
 def _most(counts: Counter[str], count: int = VALUES_IN_ROW) -> dict[str, int]:
     return dict(counts.most_common(count))
-
-
-def position_in(next: str | None) -> int:
-    """Parses the page token `next`, which is the number of items on earlier pages. Raises RequestError."""
-    if next is not None and not (next.isascii() and next.isdigit() and len(next) < 10):
-        raise invalid("next", "is not one that an earlier page came with")
-    return int(next or 0)
 
 
 async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_Entry]) -> Table:

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 
 from coordinator.http_framework.calls import HttpCall
 from coordinator.http_framework.endpoints import Endpoint
-from coordinator.http_framework.selection import Prefix, Readable
+from coordinator.http_framework.selection import Prefix, Readable, ValueLimit
 from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     event,
@@ -45,9 +45,7 @@ class SearchQuery(Struct, kw_only=True):
     limit: Annotated[
         int, Meta(ge=1, le=1000, description="The maximum number of matching keys to return.")
     ] = 50
-    value_limit: Annotated[
-        int, Meta(ge=0, description="Truncate values that are longer than this many bytes.")
-    ] = 1000
+    value_limit: ValueLimit = 1000
     readable: Readable = False
 
 

@@ -64,6 +64,12 @@ AttentionFirst = Annotated[
         description="Sort the instances by state, with critical instances first and passing instances last."
     ),
 ]
+Explanation = Annotated[
+    str,
+    Meta(
+        description="Why the instance's session expired, if the node that replies knows the reason."
+    ),
+]
 
 
 class ServicesQuery(Struct, kw_only=True):
@@ -245,15 +251,7 @@ class Removal(Struct, kw_only=True):
         ),
     ]
     author: Annotated[str | None, Meta(description="The user who removed the instance.")]
-    explanation: (
-        Annotated[
-            str,
-            Meta(
-                description="Why the instance's session expired, if the node that replies knows the reason."
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+    explanation: Explanation | UnsetType = UNSET
 
 
 class ServiceQuery(Struct, kw_only=True):

@@ -13,6 +13,7 @@ from coordinator.http_framework.endpoints import Endpoint
 from coordinator.http_framework.selection import one_key
 from coordinator.http_framework.values import (
     Base64Key,
+    Base64Prefix,
     Base64Value,
     Entry,
     Id,
@@ -72,10 +73,7 @@ class Keys(Struct, kw_only=True, forbid_unknown_fields=True):
         ]
         | UnsetType
     ) = UNSET
-    prefix_base64: Annotated[
-        str | UnsetType,
-        Meta(description="The prefix in base64, for a prefix that is not UTF-8 text."),
-    ] = UNSET
+    prefix_base64: Base64Prefix | UnsetType = UNSET
 
 
 class Compare(Keys, kw_only=True, forbid_unknown_fields=True):
