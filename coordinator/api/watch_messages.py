@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from coordinator.api import render
-from coordinator.net.protobuf import PartlyEncoded, field, field_head, packed_field, varint_field
+from coordinator.net.protobuf import (
+    PartlyEncoded,
+    field,
+    field_head,
+    packed_field,
+    portions,
+    varint_field,
+)
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch, Snapshot
 from coordinator_client.pb import watch_pb2
@@ -67,20 +74,6 @@ def _head(watch_id: int, kind: str, parts: Sequence[bytes]) -> bytes:
     """Returns the bytes that precede `parts` in a response for one watch, so that the parts need not be copied."""
     size = sum(map(len, parts))
     return varint_field(_RESPONSE["watch_id"], watch_id) + field_head(_RESPONSE[kind], size)
-
-
-def portions(parts: Iterable[bytes], size_max: int) -> Iterator[bytes]:
-    """Joins the parts into chunks of at most `size_max` bytes. A part that is larger is yielded by itself."""
-    taken: list[bytes] = []
-    size = 0
-    for part in parts:
-        if taken and size + len(part) > size_max:
-            yield b"".join(taken)
-            taken, size = [], 0
-        taken.append(part)
-        size += len(part)
-    if taken:
-        yield b"".join(taken)
 
 
 class EventGroup:

@@ -5,7 +5,7 @@ Parts that many messages share are encoded only once.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 
 from coordinator.net.rpc import Message
@@ -56,6 +56,20 @@ def packed_field(number: int, values: Iterable[int]) -> bytes:
 _ONE_BYTE = tuple(bytes((number,)) for number in range(0x80))
 _pack_two = Struct("BB").pack
 _pack_three = Struct("BBB").pack
+
+
+def portions(parts: Iterable[bytes], size_max: int) -> Iterator[bytes]:
+    """Joins the parts into chunks of at most `size_max` bytes. A part that is larger is yielded by itself."""
+    taken: list[bytes] = []
+    size = 0
+    for part in parts:
+        if taken and size + len(part) > size_max:
+            yield b"".join(taken)
+            taken, size = [], 0
+        taken.append(part)
+        size += len(part)
+    if taken:
+        yield b"".join(taken)
 
 
 class EncodedMessage:

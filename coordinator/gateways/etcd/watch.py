@@ -11,7 +11,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.convert import FROM_KEY
 from coordinator.gateways.etcd.pb import watch_pb2 as pb
-from coordinator.net.protobuf import EncodedMessage, PartlyEncoded
+from coordinator.net.protobuf import EncodedMessage, PartlyEncoded, portions
 from coordinator.net.rpc import Bidi, Service, Stream
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import (
@@ -359,14 +359,6 @@ def encode(matched: MatchedBatch, prev_kv: bool) -> bytes:
 
 def fragments(matched: MatchedBatch, prev_kv: bool) -> Iterator[bytes]:
     """Yields the encoded events of a batch in one or more parts of about EVENTS_SIZE_BYTES_MAX."""
-    part: list[bytes] = []
-    size = 0
-    for event in matched.events:
-        message = render.event(event, matched.revision, prev_kv)
-        encoded = pb.WatchEvents(events=[message]).SerializeToString()
-        if part and size + len(encoded) > EVENTS_SIZE_BYTES_MAX:
-            yield b"".join(part)
-            part, size = [], 0
-        part.append(encoded)
-        size += len(encoded)
-    yield b"".join(part)
+    events = (render.event(event, matched.revision, prev_kv) for event in matched.events)
+    encoded = (pb.WatchEvents(events=[event]).SerializeToString() for event in events)
+    yield from portions(encoded, EVENTS_SIZE_BYTES_MAX)

@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coordinator.api.watch_messages import EventGroup, encoded_batches, grouped, portions
+from coordinator.api.watch_messages import EventGroup, encoded_batches, grouped
+from coordinator.net.protobuf import portions
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Event, KeyValue
 from coordinator_client.pb import watch_pb2
