@@ -91,11 +91,6 @@ class Setting:
         return "" if self.table else f"--{self.name.replace('_', '-')}"
 
     @property
-    def variable(self) -> str:
-        """The environment variable."""
-        return f"COORDINATOR_{self.full_name.replace('.', '_').upper()}"
-
-    @property
     def default_text(self) -> str:
         """The default as users would write it."""
         if isinstance(self.default, bool):

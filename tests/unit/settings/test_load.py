@@ -279,7 +279,8 @@ def test_networks_are_text_or_a_list() -> None:
 @pytest.mark.ci
 def test_each_variable_and_default_is_accepted():
     for setting in all_settings(SECTIONS).values():
-        assert load({}, {setting.variable: setting.default_text}) == load({}, {}), setting.name
+        variable = "COORDINATOR_" + setting.full_name.replace(".", "_").upper()
+        assert load({}, {variable: setting.default_text}) == load({}, {}), setting.name
         assert setting.help.endswith("."), setting.name
 
 
