@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -468,24 +469,14 @@ def _if(arguments: list[Logic]) -> Logic:
     return choose
 
 
-def _and(arguments: list[Logic]) -> Logic:
+def _short_circuit(decisive: bool, arguments: list[Logic]) -> Logic:
+    """Builds `and` or `or`, which returns the first value whose truth is `decisive`, or else the last value."""
+
     def check(run: _Run, data: Any) -> Any:
         found = None
         for argument in arguments:
             found = argument(run, data)
-            if found is not True and not truth(found):
-                break
-        return found
-
-    return check
-
-
-def _or(arguments: list[Logic]) -> Logic:
-    def check(run: _Run, data: Any) -> Any:
-        found = None
-        for argument in arguments:
-            found = argument(run, data)
-            if found is True or truth(found):
+            if (found is True or truth(found)) == decisive:
                 break
         return found
 
@@ -609,8 +600,8 @@ _MANY = 1_000_000
 _OPERATORS: dict[str, tuple[int, int, Callable[[list[Logic]], Logic]]] = {
     "if": (1, _MANY, _if),
     "?:": (3, 3, _if),
-    "and": (1, _MANY, _and),
-    "or": (1, _MANY, _or),
+    "and": (1, _MANY, partial(_short_circuit, False)),
+    "or": (1, _MANY, partial(_short_circuit, True)),
     "!": (1, 1, _of_all(lambda value: not truth(value))),
     "!!": (1, 1, _of_all(truth)),
     "==": (2, 2, _of_two(equal)),
