@@ -1,17 +1,16 @@
-"""Keeps a feature flag switched off when its key is overwritten by a *blind put*, through any interface.
+"""Keeps a feature flag switched off under a *blind put*, which is a put by a user who may not read the flag.
 
-A put is blind unless its write compares the key's revision, version or value, as `flag on` does. A user who may read
-the flag has commands that keep the switch, so its blind put is refused. A user who may not read the flag can only write
-blindly, so the switch is added to its definition. No error quotes the stored definition.
+`flag put` and `flag import` read a flag in order to keep its switch. For a user who may not read, they can only put the
+key, so the node adds the switch to the definition. No error quotes the stored definition.
 
-Tools that mirror keys through the API of etcd or Consul pass on `flag on` as a put without a condition. So in these
-APIs, no put of a user who may read the flag counts as blind.
+All other puts store their value as it is, so that mirrors and imports of keys can pass on `flag on`. That includes all
+puts through the API of etcd or Consul, which the commands for flags don't use.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import TypeVar
 
@@ -20,20 +19,9 @@ from msgspec.structs import replace
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.interface import Node, UncheckedNode
 from coordinator.state.accounts import Rights
-from coordinator.state.commands import (
-    Op,
-    Operator,
-    Put,
-    Range,
-    Selector,
-    Target,
-    Txn,
-    Write,
-    puts_in,
-    unchanged,
-)
+from coordinator.state.commands import Op, Put, Range, Selector, Txn, Write, puts_in, unchanged
 from coordinator.state.cut_reads import steps_of
-from coordinator.state.model import SYSTEM, KeyValue
+from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, Outcome, Result, TxnResult
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.definitions import ENABLED, SWITCHED_OFF, Definition
@@ -46,27 +34,18 @@ from coordinator_common.printing import spell_key
 
 OpT = TypeVar("OpT", bound=Op)
 
-_TARGETS = (Target.MOD_REVISION, Target.VERSION, Target.VALUE)
-_OPERATORS = (Operator.EQUAL, Operator.LESS, Operator.LESS_OR_EQUAL)
-"""The compares that fail if a key has changed since it was read. A test for existence, `version > 0`, is not one."""
-
 
 def blind_puts(op: Op, rights: Rights, *, mirrors: bool) -> set[Put]:
     """Returns the blind puts of flags in all branches of an operation. See `UserNode.for_mirrors`."""
-    puts = [put for put in puts_in(op) if put.key.startswith(PREFIX)]
     if mirrors:
-        puts = [put for put in puts if not _readable(rights, put.key)]
-    compared = set(_compared(op)) if puts else ()
-    return {put for put in puts if not (put.sequence or put.keep_value or put.key in compared)}
-
-
-def _compared(op: Op) -> Iterator[bytes]:
-    if isinstance(op, Txn):
-        for compare in op.compares:
-            if compare.target in _TARGETS and compare.operator in _OPERATORS:
-                yield compare.selector.key
-        for inner in (*op.success, *op.failure):
-            yield from _compared(inner)
+        return set()
+    return {
+        put
+        for put in puts_in(op)
+        if put.key.startswith(PREFIX)
+        and not (put.sequence or put.keep_value)
+        and rights.missing(Range(Selector(put.key))) is not None
+    }
 
 
 async def write_blindly(
@@ -81,15 +60,12 @@ async def write_blindly(
     await node.read(local=False, min_revision=0, deadline=deadline, user=user)
     if write.request is not None and node.state.has_result(write.request):
         return await offer(write)
-    slicer, rights, values = TimeSlicer(user), node.state.accounts.rights(user), {}
+    slicer, values = TimeSlicer(user), {}
     checked_revision = node.state.revision
     for put in _made(write.op, node.state.try_out(write.op, 0)[0], puts):
         before = await value_if_off(node, put.key, slicer)
-        if before is None or _is_off(put.key, put.value):
-            continue
-        if _readable(rights, put.key):
-            raise _refusal(put.key, "write it with `coordctl flag put`")
-        values[put] = _behind_switch(put.key, before, put.value)
+        if before is not None and not _is_off(put.key, put.value):
+            values[put] = _behind_switch(put.key, before, put.value)
     proposal = offer(replace(write, op=_with_values(write.op, values)))
     # Only now does the write outlive its caller, because the limits on proposals count it from here on.
     return await asyncio.shield(
@@ -125,12 +101,6 @@ async def _keep_newer_switches(
         advice = "that happened during this write, and its earlier definition was put back; write it again"
         raise _refusal(undone, advice, applied="yes")
     return outcome
-
-
-def removes_switch(before: KeyValue, value: bytes) -> bool:
-    """Returns whether a key is a flag that is switched off, and would no longer be with this value."""
-    key = before.key
-    return key.startswith(PREFIX) and _is_off(key, before.value) and not _is_off(key, value)
 
 
 async def value_if_off(
@@ -205,10 +175,6 @@ def _with_values(op: OpT, values: dict[Put, bytes]) -> OpT:
         )
         return replace(op, success=success, failure=failure)
     return replace(op, value=values[op]) if isinstance(op, Put) and op in values else op
-
-
-def _readable(rights: Rights, key: bytes) -> bool:
-    return rights.missing(Range(Selector(key))) is None
 
 
 def _refusal(key: bytes, advice: str, applied: str = "no") -> RequestError:

@@ -13,7 +13,6 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from coordinator.access.flag_switches import removes_switch
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.http_framework import many_keys
@@ -63,7 +62,6 @@ TEXT_LEFT_OUT = (
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
 _LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
 _IN_SESSION = "the existing key belongs to a session, or has a TTL: delete it first"
-_SWITCHED_OFF = "the flag is switched off: use `coordctl flag put`, or `coordctl flag on` first"
 _OLD_VERSION = (
     "ACLs, kinds of znodes and sequence counters can be written when the upgrade is finalized: "
     "see `coordctl status`"
@@ -404,10 +402,6 @@ class Plan:
         conflict = self._conflict(change, now)
         if conflict is not None and not same:
             return conflict
-        # `coordctl undo` and a return to an earlier version name the revision that they replace, so they may end `off`.
-        undoes = change.exact or (self._mode.blind and change.origin == key)
-        if now and not undoes and removes_switch(now, wanted.value) and self._may_read(key):
-            raise Refused(_SWITCHED_OFF)
         put = self._checked_put(change, now, wanted)
         author, put = guards.authored(self._store, self._user, put, owner)
         if self._needs_compare(change, now, saved):

@@ -191,28 +191,14 @@ def mistyped_context(user):
     user.run("coordctl --context staging put /a 1")
 
 
-@case("write it with `coordctl flag put`")
-def blind_write_of_a_flag(user):
-    user.run(f"coordctl flag put sale {FLAG}", "coordctl flag off sale")
-    user.is_refused(f"coordctl put /flags/sale {FLAG}")
-    user.follows("sale " + FLAG.replace("true", 'true, "newer": true'), which=0)
-    assert "newer" in user.run("coordctl get /flags/sale")
-
-
 @case("or run `coordctl flag on` first")
 def flag_that_is_off(user):
     user.run(f"coordctl flag put sale {FLAG}", "coordctl flag off sale")
-    user.is_refused(f"coordctl put /flags/sale {FLAG}")
-    user.follows("sale")
-    user.repeats()
-
-
-@case("the flag is switched off: use")
-def import_over_a_flag(user):
-    user.run(f"coordctl flag put sale {FLAG}", "coordctl export /flags/ flags.jsonl")
-    user.run("coordctl flag off sale")
-    user.is_refused("coordctl import flags.jsonl")
-    user.follows("sale")
+    user.run("coordctl user add ci", "coordctl role add ci", "coordctl user grant ci ci")
+    user.run("coordctl role grant ci write /flags/ --prefix")
+    user.turns_authentication_on()
+    user.is_refused(f"coordctl --user ci:secret flag put sale {FLAG.replace('EN', 'DIS')}")
+    user.follows("sale --user root:secret")
     user.repeats()
 
 

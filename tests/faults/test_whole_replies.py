@@ -1,10 +1,10 @@
-"""An upgraded node keeps replies whole and flags off, while the other members run 0.6.0, which does neither."""
+"""An upgraded node keeps replies whole, while the other members run 0.6.0, which does not."""
 
 import asyncio
 
 import pytest
 
-from coordinator_client import Delete, InvalidArgument, LimitExceeded, Range, aio
+from coordinator_client import Delete, LimitExceeded, Range, aio
 from coordinator_client.pb import kv_pb2
 from tests.faults import releases
 from tests.faults.fleet import Fleet
@@ -59,16 +59,6 @@ async def test_a_mixed_cluster_agrees(tmp_path):
                     removed = await new.delete("/box/", prefix=True, prev=True, in_parts=True)
                 taken += removed.deleted
             await filling
-
-            await old.put_flag("a", {"variants": {"on": True, "off": False}})
-            on = (await old.get("/flags/a")).value
-            for _ in range(20):
-                await new.switch_flag("a", on=True)
-                _, put = await asyncio.gather(
-                    old.switch_flag("a", on=False), new.put("/flags/a", on), return_exceptions=True
-                )
-                assert isinstance(put, aio.PutResult | InvalidArgument)
-                assert "switched off" in (await old.get("/flags/a")).text
         await fleet.wait_digests_equal()
         # Each release replays the journal of the other.
         await fleet.kill(3)

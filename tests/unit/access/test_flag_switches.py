@@ -70,15 +70,15 @@ def stored(gated):
 
 
 @pytest.mark.parametrize("user", ["root", "ann", "bob"])
-async def test_only_a_mirrors_put_ends_off(gated, write, user):
+async def test_a_key_is_stored_as_it_is_unless_its_writer_is_blind(gated, write, user):
     for way in KEY_WAYS + FLAG_WAYS:
         await gated.put(KEY, OFF)
         accepted, _ = await write(user, way, NEW)
-        if way == "etcd" and user != "bob":  # This is how a mirror passes on `flag on`.
-            assert accepted and stored(gated) == ("on", True)
+        assert accepted, way
+        if way == "etcd" or (way in KEY_WAYS and user != "bob"):
+            assert gated.node.state.get(KEY).value == json.dumps(NEW).encode(), way
             continue
-        assert accepted == (user == "bob" or way in FLAG_WAYS), way
-        assert stored(gated) == ("secret", accepted), way
+        assert stored(gated) == ("secret", True), way
         for change, named in (
             ({"state": "DISABLED"}, "DISABLED"),
             ({"rollout": STEPS}, "rollout.steps"),
@@ -86,7 +86,7 @@ async def test_only_a_mirrors_put_ends_off(gated, write, user):
             ({"variants": 5}, "variants"),
         ):
             _, text = await write(user, way, ON | change)
-            assert (named if accepted else "switched off") in text, way
+            assert named in text, way
             assert user != "bob" or "secret" not in text, way
             assert stored(gated)[0] == "secret", way
 
@@ -116,7 +116,7 @@ async def test_a_switch_that_overtakes_the_write_is_put_back(gated, write, monke
         await gated.put(KEY, OFF)
         return await offer(*given)
 
-    for way in KEY_WAYS + FLAG_WAYS:
+    for way in sorted({*KEY_WAYS, *FLAG_WAYS} - {"etcd"}):
         for definition, fits in ((NEW, True), (NEW | {"variants": {"on": 1}}, False)):
             await gated.put(KEY, json.dumps(ON).encode())
             monkeypatch.setattr(gated.node, "offer", overtaken)
@@ -125,7 +125,8 @@ async def test_a_switch_that_overtakes_the_write_is_put_back(gated, write, monke
 
 
 async def test_a_retry_after_off_gets_its_result(gated, write):
-    await gated.apply(SessionOpen(7, 60_000, author="ann"))
+    await gated.apply(SessionOpen(7, 60_000, author="bob"))
     for _ in range(2):
-        assert (await write("ann", "put", NEW, request={"session": 7, "sequence": 1}))[0]
+        disabled = NEW | {"state": "DISABLED"}
+        assert (await write("bob", "put", disabled, request={"session": 7, "sequence": 1}))[0]
         await gated.put(KEY, OFF)

@@ -5,8 +5,17 @@ import asyncio
 import pytest
 
 from coordinator.node.serving import whole_replies
-from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn, Write
+from coordinator.state.commands import (
+    DeleteRange,
+    GrantPermission,
+    Put,
+    Range,
+    Selector,
+    Txn,
+    Write,
+)
 from coordinator.state.machine import StateMachine
+from coordinator.state.model import Access, Permission
 from coordinator_client import aio
 from tests.support.waiting import soon, until
 from tests.unit.client.stage import Stage
@@ -19,8 +28,14 @@ TRIED = {
 }
 
 
+@pytest.fixture
+async def gated(gated):
+    await gated.change(GrantPermission("ann", Permission(b"/flags/", b"/flags0", Access.WRITE)))
+    return gated
+
+
 def offer(gated, name):
-    node = gated.access.node_of("root")
+    node = gated.access.node_of("ann")
     return asyncio.ensure_future(whole_replies.offer(node, Write(TRIED[name]), soon(60)))
 
 

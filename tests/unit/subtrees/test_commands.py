@@ -28,19 +28,20 @@ def between_reads(monkeypatch, act):
     monkeypatch.setattr(Cluster, "ask", asking)
 
 
-async def test_commands_on_keys_keep_a_flag_off_but_can_undo_that(here, tmp_path):
+async def test_commands_on_keys_replace_a_flag_that_is_off(here, tmp_path):
     on = '{"variants": {"on": true, "off": false}, "defaultVariant": "on"}'
     await here.put("/flags/a", "/flags/b", value=on.encode())
     await here.ctl("export", "/flags/", file := tmp_path / "keys")
+    for command in (
+        ("put", "/flags/a", on),
+        ("import", file),
+        ("cp", "/flags/b", "/flags/a", "--overwrite"),
+    ):
+        await here.ctl("flag", "off", "a")
+        await here.ctl(*command)
+        assert here.keys("/flags/")["a"] == on.encode()
     await here.ctl("flag", "off", "a")
     revision = here.state.revision
-    for command, code in (
-        (("put", "/flags/a", on), 2),
-        (("import", file), 1),
-        (("cp", "/flags/b", "/flags/a", "--overwrite"), 1),
-    ):
-        assert "switched off" in (await here.ctl(*command, code=code)).output
-    assert here.state.revision == revision
     await here.ctl("undo", revision)
     assert here.keys("/flags/")["a"] == on.encode()
     # The dashboard goes back in a key's history with this request.

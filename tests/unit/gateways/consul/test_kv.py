@@ -93,16 +93,12 @@ async def test_a_transaction_with_a_too_large_reply_changes_nothing(consul, monk
     assert len((await consul.put("txn", take)).json["Results"]) == 1
 
 
-async def test_a_put_keeps_a_flag_off_unless_its_user_may_read_it():
+async def test_a_mirror_that_may_only_write_passes_on_flag_on():
     flag = {"variants": {"on": True, "off": False}}
     async with serving(consul_prefix="/flags/") as consul:
         await consul.put("kv/a", flag | {"targeting": {"if": ["switched off", "off"]}})
-        writer = await consul.user("ci", b"/flags/", access=Access.WRITE)
-        index = consul.node.state.get(b"/flags/a").mod_revision
-        for path in (f"kv/a?cas={index}", "kv/a"):
-            assert (await consul.put(path, flag, **writer)).json is True
-            assert b"switched off" in consul.node.state.get(b"/flags/a").value
-        mirror, off = await consul.user("mirror", b"/flags/"), consul.node.state.get(b"/flags/a")
+        mirror = await consul.user("mirror", b"/flags/", access=Access.WRITE)
+        off = consul.node.state.get(b"/flags/a")
         for request in ("kv/a", flag), ("txn", steps(("set", "a"))):
             await consul.put("kv/a", off.value, **mirror)
             assert (await consul.put(*request, **mirror)).status == 200
