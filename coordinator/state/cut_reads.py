@@ -1,7 +1,7 @@
 """Finds and completes the *cut reads* of a transaction. Nothing here changes the state or a stored result.
 
-A cut read is a range that ended at `RANGES_SIZE_BYTES_MAX`, although the transaction changed keys within its bounds.
-The client can't ask for the next page of such a range, because the keys are no longer what they were.
+A cut read is a range that ended at `RANGES_SIZE_BYTES_MAX`, although the transaction then changed keys within its
+bounds. The client can't ask for the next page of such a range, because the keys are no longer what they were.
 """
 
 from __future__ import annotations
@@ -45,9 +45,13 @@ def find(steps: Sequence[Step]) -> Iterator[tuple[int, Range]]:
     for place, (op, result) in enumerate(steps):
         if isinstance(op, Range) and isinstance(result, RangeResult) and _is_cut(op, result):
             if changed is None:
-                changed = _deleted(steps) + [bounds(Selector(key)) for key in _written(steps)]
+                changed = [(at, *each) for at, step in enumerate(steps) for each in _changed(step)]
             low, high = bounds(op.selector)
-            if any(_below(start, high) and _below(low, end) for start, end in changed):
+            # A range shows the changes before it, unless it reads an earlier revision.
+            if any(
+                (at > place or op.revision) and _below(start, high) and _below(low, end)
+                for at, start, end in changed
+            ):
                 yield place, op
 
 
@@ -84,6 +88,10 @@ def _is_cut(op: Range, result: RangeResult) -> bool:
 
 def _below(key: bytes, high: bytes | None) -> bool:
     return high is None or key < high
+
+
+def _changed(step: Step) -> list[tuple[bytes, bytes | None]]:
+    return _deleted([step]) + [bounds(Selector(key)) for key in _written([step])]
 
 
 def _written(steps: Sequence[Step]) -> list[bytes]:

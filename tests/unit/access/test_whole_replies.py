@@ -101,6 +101,8 @@ async def test_paging_goes_on_beside_a_write(gated):
     for fields, returned in (
         ({"success": TAKE[:1]}, 6),
         ({"success": [TAKE[0], {"put": {"key": b"/a/other"}}]}, 6),
+        ({"success": [{"put": {"key": KEYS[9]}}, TAKE[0]]}, 6),
+        ({"success": [{"delete_range": {"selector": {"key": KEYS[9]}}}, TAKE[0]]}, 6),
         ({"success": TAKE[:1], "failure": TAKE}, 6),
         ({"success": [{"range": BOX | {"limit": 2}}, TAKE[1]]}, 2),
     ):
