@@ -64,7 +64,7 @@ def check_reply(limits: Limits, result: TxnResult) -> None:
             Status.RESOURCE_EXHAUSTED,
             "REPLY_TOO_LARGE",
             f"the reply would be {over_limit(size, size_max)}; read the keys in parts",
-            {"limit": str(size_max), "applied": "no"},
+            {"limit": str(size_max), "applied": "yes"},
         )
 
 

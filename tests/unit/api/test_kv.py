@@ -300,6 +300,15 @@ async def test_a_delete_with_a_too_large_reply_deletes_nothing(small_api: Api) -
     assert (await range_(small_api, selector=prefix("/"))).count == 20
 
 
+async def test_a_too_large_read_counts_as_carried_out(small_api: Api) -> None:
+    for i in range(20):
+        await put(small_api, f"/{i:02}", "x" * 1_000)
+    request = kv_pb2.TxnRequest(success=[{"range": {"selector": prefix("/")}}])
+    _, reason, details = await refused(small_api.call("KV/Txn", request, kv_pb2.TxnResponse))
+    # The client library raises ReplyTooLarge only for this value of `applied`.
+    assert (reason, details["applied"]) == ("REPLY_TOO_LARGE", "yes")
+
+
 async def test_a_bulk_transaction_may_have_more_single_keys(small_api):
     puts = [put_op(f"/{i}") for i in range(6)]
     assert (await txn(small_api, kv_pb2.TxnRequest(success=puts, bulk=True))).succeeded
