@@ -62,8 +62,8 @@ MUTATIONS = [
     Mutation(
         "a-rehearsal-meets-a-quota-of-no-writes",
         "coordinator/node/writes/admission.py",
-        "per_s == 0",
-        "False",
+        "per_s == 0 or",
+        "False or",
         KINDS,
     ),
     Mutation("no-acl-is-guessed", WRITING, "wanted.acl and not writable", "False", KINDS),

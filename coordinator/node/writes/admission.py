@@ -153,12 +153,15 @@ class WriteAdmission:
                 raise
         quota = self._shares.quotas.users.get(author) if limited else None
         if quota is not None and (per_s := quota.writes_per_s) is not None:
+            way = charges.way or self._way_of(command, described)
+            # With a rate of 0, an operator freezes the user's data, for example to stop a program that deletes it.
+            if per_s == 0 and way in (Way.FREE, Way.CLAIM):
+                raise quotas.exceeded("user", author, "writes_per_s", per_s)
             # A way out pays from its own bucket first, so that a busy cleanup does not starve the user's other writes.
-            if not dry and described.session_bytes is None:
-                way = charges.way or self._way_of(command, described)
-                if way and self._admission.has_token(author, way, allowance.WRITES_PER_S):
-                    charges.way, charges.bucket = way, (way, allowance.WRITES_PER_S)
-                    return charges
+            pays = not dry and described.session_bytes is None
+            if way and pays and self._admission.has_token(author, way, allowance.WRITES_PER_S):
+                charges.way, charges.bucket = way, (way, allowance.WRITES_PER_S)
+                return charges
             charges.bucket = None, per_s
             if per_s == 0 or not (dry or self._admission.has_token(author, *charges.bucket)):
                 too_fast = quotas.exceeded("user", author, "writes_per_s", per_s)

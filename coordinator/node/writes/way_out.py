@@ -87,6 +87,8 @@ def way_of(command: c.Command, described: Description, state: StateMachine) -> W
         return Way.RENEWAL
     if op is None or not c.writes(op) or described.adds_details or len(puts) > PUTS_MAX:
         return None
+    if all(map(_deletes_quota, c.leaves_of(op))):
+        return Way.CONTROL
     if turns_off(op, state):
         return Way.FLAG_OFF
     if described.request is not None and not _result_fits(op, described.author or "", state):
@@ -110,6 +112,12 @@ def _way_of_session(metadata: dict[str, str], size_bytes: int) -> Way | None:
     if metadata.keys() == {_ZOOKEEPER_PASSWORD}:
         size_bytes -= len(_ZOOKEEPER_PASSWORD)
     return Way.WORKER_SESSION if size_bytes <= SMALL_BYTES_MAX else None
+
+
+def _deletes_quota(op: c.Op) -> bool:
+    if not isinstance(op, c.DeleteRange) or op.selector.end is not None:
+        return False
+    return op.selector.key.startswith(quota_keys.ROOT)
 
 
 def _result_fits(op: c.Op, author: str, state: StateMachine) -> bool:

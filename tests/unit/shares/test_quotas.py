@@ -132,6 +132,16 @@ async def test_writes_per_second():
         await run(t.ann, SessionClose(session.id))
 
 
+async def test_a_rate_of_0_freezes_the_users_keys():
+    async with teams() as t:
+        await put(t.ann, b"/a/1", b"value")
+        await t.limit(user="ann", writes_per_s=0)
+        with refused(OVER):
+            await put(t.ann, b"/a/1", b"")
+        with refused(OVER):
+            await run(t.ann, Write(DeleteRange(Selector(b"/a/1"))))
+
+
 async def test_znodes_and_the_sessions_of_consul():
     async with teams() as t:
         await run(t.root, MountZnodes(b"/a/zk"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -70,6 +71,12 @@ def pools(resource):
 async def quota_of_watches(s):
     await quota(user="shop", watches=100)(s)
     await pools("watches")(s)
+
+
+async def used_up_rate(s):
+    """Empties the user's token bucket so far that it does not refill during the test."""
+    await quota(user="shop", writes_per_s=1)(s)
+    s.node.shares.quotas.allowances["shop"] = {None: (-math.inf, 0)}
 
 
 def open_writes(counter):
@@ -151,5 +158,5 @@ LIMITS = {
     "--size": Limit(quota(b"/", size_bytes=1), ("bytes",)),
     "--sessions": Limit(quota(user="shop", sessions=1), ("session",), probe=session),
     "--watches": Limit(quota_of_watches, WATCH, library=MOVES, probe=watch),
-    "--writes-per-s": Limit(quota(user="shop", writes_per_s=0), ("write",)),
+    "--writes-per-s": Limit(used_up_rate, ("write",), library=WAITS),
 }

@@ -225,7 +225,8 @@ async def test_how_the_library_treats_a_limit(tmp_path, name):
         if limit.library == WAITS:
             await until(lambda: refusals(s) > before + 1 or call.done())
             assert not call.done()
-            del s.node._proposals._backlog.take
+            vars(s.node._proposals._backlog).pop("take", None)
+            s.node.shares.quotas.allowances.clear()
         await call
         assert refusals(s) > before
 
