@@ -27,7 +27,7 @@ from coordinator.certificates.validity import (
 )
 from coordinator.errors import ConfigError
 from coordinator_common.certificates.chains import spell_time
-from coordinator_common.certificates.reloading import Reloads, readable_authorities
+from coordinator_common.certificates.reloading import Reloads, is_half_written, readable_authorities
 from coordinator_common.certificates.x509 import Purpose
 
 T = TypeVar("T")
@@ -195,7 +195,9 @@ class Renewable(Generic[T]):
         lists, _ = readable_revocations(content, old.authorities_file)
         self.admission = self.admission.with_lists(lists)
         before = readable_authorities(old.authorities_pem)
-        authorities = readable_authorities(content) or before
+        authorities = readable_authorities(content)
+        if not authorities or is_half_written(old.authorities_file, content):
+            authorities = before
         pair, trust = (old.certificate_pem, old.key_pem), (authorities, self.admission.lists)
         with contextlib.suppress(ConfigError):
             new = self._read(trust=trust)

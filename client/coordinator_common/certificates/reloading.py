@@ -22,6 +22,8 @@ from coordinator_common.certificates.x509 import Purpose
 RETRY_SHARE = 0.01
 """The fraction of time that may be spent on retrying a failed reload while the files look unchanged."""
 RETRY_S_MAX = 5.0
+WRITING_S_MAX = 10.0
+"""How long after its last change a CA file that ends within a certificate counts as still being written."""
 FILES_CACHED_MAX = 4
 """The number of CA files that retries need not parse again: the old and the new one, for two ports."""
 
@@ -118,6 +120,14 @@ class Reloads:
 
     def _look(self) -> list[_Stamp]:
         return [_stamp(file) for file in self._files if file is not None]
+
+
+def is_half_written(file: File, content: bytes) -> bool:
+    """Returns whether a CA file is being rewritten in place, so that the CAs which it lacks may still follow."""
+    last = content.rpartition(b"-----BEGIN")[2]
+    if last.count(b"CERTIFICATE-----") != 1 or (stamp := _stamp(file)) is None:
+        return False
+    return abs(time.time() - stamp[0] / 1e9) < WRITING_S_MAX
 
 
 @lru_cache(FILES_CACHED_MAX)

@@ -22,6 +22,7 @@ from coordinator_common.certificates.reloading import (
     File,
     Reloads,
     as_file,
+    is_half_written,
     readable_authorities,
 )
 from coordinator_common.certificates.x509 import parse_pem
@@ -144,8 +145,9 @@ def _with_usable_parts(tls: Tls, before: _Loaded) -> _Loaded:
 
         if tls.ca_file is not None:
             with suppress(InvalidArgument):
-                found = readable_authorities(_read(tls.ca_file))
-                if found and found != readable_authorities(authorities or b""):
+                found = readable_authorities(content := _read(tls.ca_file))
+                usable = found and not is_half_written(tls.ca_file, content)
+                if usable and found != readable_authorities(authorities or b""):
                     authorities = found
         tls = replace(tls, ca_file=held(authorities))
         with suppress(InvalidArgument):

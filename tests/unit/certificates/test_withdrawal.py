@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 
 import pytest
@@ -90,6 +91,19 @@ def test_a_truncated_block_does_not_hide_the_next_one(tmp_path, size):
     port.renew()
     for user in ANN, EVE:
         assert bool(shown_by_both(client_of(tmp_path, [user], ROOT), port)) is (user is ANN)
+
+
+@pytest.mark.parametrize("size", [28, 200, -10])
+def test_a_half_written_file_is_taken_only_if_it_stays_so(tmp_path, size):
+    files = install(tmp_path, [NODE], ROOT, RETIRED)
+    port, program = Encryption(*files), library(files)
+    files[2].write_bytes(ROOT.pem + ROOT.revokes(BOB) + RETIRED.pem[:size])
+    for trusted in True, False:
+        port.renew()
+        assert bool(shown_by_both(client_of(tmp_path, [EVE], ROOT), port)) is trusted
+        assert (RETIRED.pem in program.files[0]) is trusted
+        assert not shown_by_both(client_of(tmp_path, [BOB], ROOT), port)
+        os.utime(files[2], (0, 0))
 
 
 @pytest.mark.parametrize("left", [RETIRED, EVE, Issued("Root CA", days=EXPIRED, key_of=ROOT)])
