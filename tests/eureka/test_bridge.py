@@ -49,6 +49,8 @@ def theirs(tmp_path_factory):
     (port,) = find_free_ports(1)
     command = server_command(port, *QUICK_START)
     command.append("--eureka.server.response-cache-update-interval-ms=500")
+    # Eureka caches a list although it changed while being encoded, and by default keeps it for three minutes.
+    command.append("--eureka.server.response-cache-auto-expiration-in-seconds=5")
     with running(command, tmp_path_factory.mktemp("eureka") / "log"):
         wait_until(lambda: poll(f"127.0.0.1:{port}", "/eureka/apps"), START_S)
         yield Api(f"127.0.0.1:{port}")
