@@ -265,6 +265,8 @@ class _Record:
     """The time until which the instance is ejected or paused."""
     exempt_until: float = 0.0
     """The time until which `share_max` does not apply to the pause, as long as another instance is untroubled."""
+    refuses_until: float = 0.0
+    """The planned end of the last pause, even if a success has ended that pause early."""
     called_since: bool = False
     """Whether a call has begun since the last failure. The success of an older call does not show a recovery."""
     cause: str = ""
@@ -275,9 +277,10 @@ class _Record:
         """Returns a value that is highest for the instance that is avoided first, if not all can be.
 
         A bad request fails at healthy instances too, but each success resets their count. So the instances that are
-        broken soon rank highest.
+        broken soon rank highest. Only a doubled count matters. Otherwise, two broken instances would swap places after
+        each failure, and a policy that takes turns could miss the working one every time.
         """
-        return self.ejected_until > now, self.failures, self.until
+        return self.ejected_until > now, self.failures.bit_length(), self.until
 
 
 class Call:
@@ -378,6 +381,8 @@ class Balancer(forks.Checked):
         """The last result of `_narrow`."""
         self._fresh_until = 0.0
         """The time at which the next ejection or pause ends, so that `_candidates` must be computed again."""
+        self._refusals_until = 0.0
+        """The latest `refuses_until` of all records."""
         self._fallback = Outage()
         forks.register_lock(self)
 
@@ -399,7 +404,7 @@ class Balancer(forks.Checked):
 
         `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID is converted to a
         string, so 42 and "42" are the same key. An instance for which `avoid` returns True only gets the call if there
-        is no other instance, not even an ejected one. A retry should avoid the instances that it has tried.
+        is no other among `instances()`.
         """
         if not isinstance(key, (str, bytes, bytearray, memoryview)):
             if not (isinstance(key, Number | UUID) and is_user_id(key)):
@@ -415,18 +420,23 @@ class Balancer(forks.Checked):
         avoid: Callable[[Instance], bool] | None,
         retry: bool = False,
         safest: bool = False,
+        repeatable: bool = True,
     ) -> Call:
         """Like `pick`. A call has few retries, so a `retry` prefers untroubled instances regardless of `share_max`.
 
+        A `retry` also prefers an ejected instance to one that it avoids.
         `safest` leaves the policy only those with the fewest failures in a row, a count that outlasts their pauses.
+        A call that is not `repeatable` can't make up for a refusal, so it keeps away from instances that keep refusing.
         """
         with self._lock:
             among = self._refresh()
             if not among:
                 raise NoInstance("no instance of the service is healthy")
             if avoid is not None:
-                best = self._untroubled if retry else ()
-                among = self._narrow(avoid, best, among, self._healthy) or among
+                groups = (self._untroubled, among, self._healthy) if retry else (among,)
+                among = self._narrow(avoid, *groups) or among
+            if not repeatable and (now := self._clock()) < self._refusals_until:
+                among = self._without_refusing(among, now) or among
             if safest:
                 fewest = min(self._record(each).failures for each in among)
                 among = self._narrow(lambda i: self._record(i).failures > fewest, among) or among
@@ -435,6 +445,19 @@ class Balancer(forks.Checked):
             record.outstanding += 1
             record.called_since = True
         return Call(self, chosen)
+
+    def _without_refusing(self, among: tuple[Instance, ...], now: float) -> tuple[Instance, ...]:
+        """Leaves out the paused instances that have failed twice in a row, regardless of `share_max`.
+
+        If all instances have refused a call lately, the calls are at fault, so none is left out.
+        """
+
+        def has_refused(instance: Instance) -> bool:
+            return self._record(instance).refuses_until > now
+
+        if all(map(has_refused, among)):
+            return among
+        return self._narrow(lambda i: has_refused(i) and self._record(i).failures > 1, among)
 
     def _narrow(
         self, avoid: Callable[[Instance], bool], *groups: tuple[Instance, ...]
@@ -490,6 +513,9 @@ class Balancer(forks.Checked):
                 self._log(instance, f"others are preferred to {describe(instance)}", why)
             if record.failures > 1:
                 record.exempt_until = max(record.exempt_until, exempt_until)
+            if exempt_until:
+                record.refuses_until = until
+                self._refusals_until = max(self._refusals_until, until)
             record.until = max(record.until, until)
             record.called_since = False
             self._fresh_until = 0.0

@@ -16,7 +16,7 @@ from coordinator_common import validation
 class Ejection:
     """The rule by which a balancer ejects an instance whose calls fail, that is, stops calling it for a while.
 
-    Within `share_max`, an ejected instance only gets the calls that avoid all other instances, such as retries.
+    Within `share_max`, an ejected instance only gets the retries of `http_transport` that have tried all others.
     """
 
     failures: int = 5
@@ -32,7 +32,8 @@ class Ejection:
     """The largest fraction of the instances that are avoided at once, whether ejected or paused by `http_transport`.
 
     If there are two or more instances, any fraction above 0 lets at least one be ejected. The first second of a pause
-    may exceed the bound, if the instance has failed twice in a row while another one works.
+    may exceed the bound, if the instance has failed twice in a row while another one works. For requests that
+    can't be repeated, such as a POST, the whole pause may.
     """
 
     def __post_init__(self) -> None:

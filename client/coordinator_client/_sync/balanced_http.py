@@ -166,7 +166,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         while True:
             exchange = None
             try:
-                exchange = self._begin(request, tried, safest=attempts.running_out)
+                exchange = self._begin(request, tried, attempts)
                 exchange.counts = exchange.target not in failed
                 response, pause_s = self._attempt(request, exchange, attempts.repeatable)
             except httpx.TransportError as error:
@@ -242,11 +242,17 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         exchange.returned = True
         return response, pause_s
 
-    def _begin(self, request: httpx.Request, tried: set[_Target], safest: bool) -> _Exchange:
+    def _begin(self, request: httpx.Request, tried: set[_Target], attempts: Attempts) -> _Exchange:
         key = "" if self._hash_key is None else request.headers.get(self._hash_key, "")
         avoid = (lambda instance: self._target(instance) in tried) if tried else None
         try:
-            call = self._balancer._pick(key.encode(), avoid, retry=bool(tried), safest=safest)
+            call = self._balancer._pick(
+                key.encode(),
+                avoid,
+                retry=bool(tried),
+                safest=attempts.running_out,
+                repeatable=attempts.repeatable,
+            )
         except errors.NoInstance:
             signals.pass_on()
             which = "" if self._port is None else f" with a TCP port {self._port}"

@@ -273,7 +273,7 @@ def test_an_instance_that_stops_takes_the_place_of_an_ejected_one() -> None:
 def test_a_bad_method_does_not_keep_bringing_back_a_broken_instance() -> None:
     balancer = World(make(1), make(2), make(3)).balancer()
     for _ in range(6):
-        balancer.pick(avoid=lambda each: each.id != "i-1").done(False)
+        balancer._pick(b"", lambda each: each.id != "i-1", retry=True).done(False)
     for _ in range(3):
         for _ in range(10):
             balancer.pick().done(False)
@@ -297,8 +297,15 @@ def test_only_the_success_of_a_later_call_ends_an_ejection() -> None:
     fail(balancer, first.id, 5)
     earlier.done()
     assert balancer.instances() == (second,)
-    balancer.pick(avoid=second.__eq__).done()
+    balancer._pick(b"", second.__eq__, retry=True).done()
     assert balancer.instances() == both
+
+
+def test_a_program_that_avoids_its_standby_gets_it_while_the_others_are_ejected() -> None:
+    first, standby = make(1), make(2)
+    balancer = World(first, standby).balancer()
+    fail(balancer, first.id, 5)
+    assert balancer.pick(avoid=standby.__eq__).instance is standby
 
 
 def test_weights_on_the_ring() -> None:

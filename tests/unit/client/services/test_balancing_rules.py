@@ -247,6 +247,38 @@ def test_an_instance_that_keeps_failing_is_paused_beyond_the_bound(
     assert sum(not service.ask(method="POST") for _ in range(60)) <= 2 * len(failing)
 
 
+@pytest.mark.parametrize("policy", POLICIES)
+def test_posts_avoid_a_refusing_majority_for_the_whole_pause(service: Service, policy: str):
+    service.start(3, policy=POLICIES[policy]())
+    service.faults = {1: "busy-60", 3: "busy-60"}
+    failures = 0
+    for _ in range(50):
+        failures += not service.ask(method="POST")
+        service.wait(1.1)
+    assert failures <= 4
+
+
+@pytest.mark.parametrize(("path", "count"), [("busy-60", 5), ("busy-60", 40), ("bug", 40)])
+def test_posts_stay_spread_after_a_bad_path(service: Service, path: str, count: int):
+    service.start(6)
+    for _ in range(count):
+        service.ask(path, "POST")
+    service.wait(1.1)
+    assert len({service.reached[0] for _ in range(30) if service.ask(method="POST")}) >= 3
+
+
+@pytest.mark.parametrize("policy", ["round-robin", "weighted"])
+@pytest.mark.parametrize("working", [1, 2, 3])
+def test_the_working_instance_keeps_its_share_beside_a_failing_majority(service, policy, working):
+    service.start(3, policy=POLICIES[policy]())
+    service.faults = dict.fromkeys({1, 2, 3} - {working}, "bug")
+    served = 0
+    for _ in range(200):
+        served += service.ask()
+        service.wait(0.01)
+    assert served >= 90
+
+
 def test_one_failed_request_does_not_lift_the_long_pause_of_another_instance(service: Service):
     service.start(3)
     service.faults[1] = "busy-60"
