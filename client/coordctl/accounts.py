@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from coordctl import arguments, output
-from coordctl.options import options, shared_options, warn
+from coordctl.options import error_message, options, shared_options, warn
 from coordctl.passwords import password_file, read_password
 from coordctl.permissions import (
     beyond,
@@ -27,7 +27,6 @@ from coordinator_client import Access, errors
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._transport.credentials import (
     TOKEN_FILE_VARIABLE,
-    TOKEN_VARIABLE,
     USER_VARIABLE,
     StoredTokens,
 )
@@ -75,15 +74,18 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
         parse_endpoints(options().endpoints), name, issued.token, round(issued.ttl_s * 1000)
     )
     expires = output.time(datetime.now(UTC) + timedelta(seconds=issued.ttl_s))
-    for variable in filter(os.environ.get, (TOKEN_VARIABLE, TOKEN_FILE_VARIABLE)):
-        warn(f"unset {variable}, or commands that name no user will use it instead of this login")
+    if os.environ.get(TOKEN_FILE_VARIABLE):
+        warn(f"unset {TOKEN_FILE_VARIABLE}, or commands that name no user will ignore this login")
     report(f"logged in as {name} until {expires}", user=name, expires=expires, path=str(path))
 
 
 @click.command(short_help="Ends the login that `login` stored.")
 @shared_options
 def logout() -> None:
-    """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes."""
+    """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes.
+
+    If the cluster can't end the login, the command still deletes the token, prints a warning, and exits with 0.
+    """
     found = StoredTokens().forget(parse_endpoints(options().endpoints))
     try:
         for token in found:
@@ -93,10 +95,9 @@ def logout() -> None:
                 client.log_out(token)
     except errors.CoordinatorError as error:
         warn(
-            "the token is deleted here, but a copy may work until it expires or the password changes"
+            "the token is deleted here, but a copy may work until it expires or the password changes: "
+            + error_message(error, options().endpoints)
         )
-        if getattr(error, "reason", "") != "OLD_VERSION":
-            raise
     report("logged out" if found else "you were not logged in", logged_out=bool(found))
 
 

@@ -320,7 +320,7 @@ def shared_options(command: CommandT) -> CommandT:
             expose_value=False,
             callback=_remember,
             help="An API token, instead of --user. On the command line, it is visible to other users of this machine.  "
-            f"[default: ${TOKEN_VARIABLE}]",
+            f"[default: ${TOKEN_VARIABLE}, unless there is a login or a client certificate]",
         ),
         click.option(
             "--user",

@@ -32,11 +32,13 @@ def test_a_logout_outlasts_a_dead_node_deleted_keys_and_restarts(
         root.grant_role("root", "root")
         root.enable_auth()
         other = root.issue_token("root", "top").token
-        for variable in "COORDINATOR_TOKEN", "COORDINATOR_TOKEN_FILE":
-            monkeypatch.setenv(variable, "stale")
-            assert f"unset {variable}," in run("login", "--user", "root:top")
-            monkeypatch.delenv(variable)
-        assert "warning" not in run("login", "--user", "root:top")
+        with monkeypatch.context() as patch:
+            patch.setenv("COORDINATOR_TOKEN_FILE", "stale")
+            assert "unset COORDINATOR_TOKEN_FILE," in run("login", "--user", "root:top")
+        with monkeypatch.context() as patch:
+            patch.setenv("COORDINATOR_TOKEN", "stale")
+            assert "warning" not in run("login", "--user", "root:top")
+            assert "you are root" in run("auth", "status")
         copy = StoredTokens().find(cluster.endpoints).token
         root.put("/b", "1")
         cluster.kill(3)
@@ -52,7 +54,7 @@ def test_a_logout_outlasts_a_dead_node_deleted_keys_and_restarts(
         wait_until(lambda: root.get("/system/logouts/root"), WAIT_S)
         cluster.stop()
         StoredTokens().store(cluster.endpoints, "root", other, 600_000)
-        assert "a copy may work" in run("logout", "--timeout", "0.2", code=4)
+        assert "a copy may work" in run("logout", "--timeout", "0.2")
         assert StoredTokens().find(cluster.endpoints) is None
         cluster.start()
         for endpoint in cluster.endpoints:

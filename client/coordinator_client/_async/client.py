@@ -705,7 +705,8 @@ def connect(
     `user` and `password` are the credentials for a cluster with authentication. The client logs in when a call first
     requires a login. Instead, give an API token in `token`, or in the file `token_file`, which is read again when the
     cluster refuses the token. The default is the first of these that is set: $COORDINATOR_USER with
-    $COORDINATOR_PASSWORD; $COORDINATOR_TOKEN; $COORDINATOR_TOKEN_FILE; the login that `coordctl login` has stored.
+    $COORDINATOR_PASSWORD; $COORDINATOR_TOKEN_FILE; the login that `coordctl login` has stored; the client certificate
+    in `tls`; $COORDINATOR_TOKEN.
 
     `transport` selects the gRPC implementation: "http2" is the client's own implementation, which takes less CPU time,
     and "grpcio" is Google's library. The default is $COORDINATOR_TRANSPORT, or else "http2".
@@ -731,7 +732,12 @@ def connect(
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
         user = target.user if (user, token, token_file) == (None, None, None) else user
     credentials = find_credentials(
-        calls.parse_urls(endpoints)[0], user, password, token=token, token_file=token_file
+        calls.parse_urls(endpoints)[0],
+        user,
+        password,
+        token=token,
+        token_file=token_file,
+        has_certificate=isinstance(tls, Tls) and tls.cert_file is not None,
     )
     return Client(
         endpoints,

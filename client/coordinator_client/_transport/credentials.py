@@ -56,8 +56,9 @@ def find_credentials(
     *,
     token: str | None = None,
     token_file: str | os.PathLike[str] | None = None,
+    has_certificate: bool = False,
 ) -> Credentials:
-    """Returns the credentials from the arguments, or else from the environment, or else from `coordctl login`.
+    """Returns the credentials from the arguments, the environment or `coordctl login`, in the order of `connect`.
 
     Raises InvalidArgument for a user without a password and without a stored token, and for an unusable token.
     """
@@ -66,7 +67,6 @@ def find_credentials(
     if password is not None and user is None:
         raise InvalidArgument("a password was given without a user")
     if (user, token, token_file) == (None, None, None) and not environment.get(USER_VARIABLE):
-        token = environment.get(TOKEN_VARIABLE) or None
         token_file = environment.get(TOKEN_FILE_VARIABLE) or None
     if token is not None:
         return Credentials(token=_checked(token, "the token"), token_given=True)
@@ -97,6 +97,9 @@ def find_credentials(
             f"the user {validation.shown(user)} has no password: give one, set {PASSWORD_VARIABLE}, or use "
             "coordctl login"
         )
+    # Imports and programs in other languages read this variable too, so it must not replace another identity.
+    if not has_certificate and (token := environment.get(TOKEN_VARIABLE)):
+        return Credentials(token=_checked(token, TOKEN_VARIABLE), token_given=True)
     return Credentials(find_stored=find_stored)
 
 

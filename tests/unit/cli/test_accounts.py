@@ -23,6 +23,7 @@ from coordinator_client import (
     Permission,
     Role,
     Token,
+    Unavailable,
     User,
 )
 from coordinator_client._transport.credentials import StoredTokens
@@ -50,6 +51,15 @@ def test_log_in_and_out(coordctl: Coordctl) -> None:
     assert coordctl.client.calls[-1] == ("log_out", ("abc",), {})
     assert coordctl.json("logout", "--endpoints", "a:1") == {"logged_out": False}
     assert "secret" not in done.output
+
+
+def test_a_logout_without_a_cluster_deletes_the_token_and_warns(coordctl: Coordctl) -> None:
+    StoredTokens().store([NOWHERE], "ann", "abc", 60_000)
+    coordctl.client.answers["log_out"] = Unavailable("no node answers")
+    done = coordctl.run("logout", "--endpoints", NOWHERE)
+    assert (done.exit_code, done.stdout) == (0, "logged out\n")
+    assert "a copy may work" in done.stderr and "no node answers" in done.stderr
+    assert StoredTokens().find([NOWHERE]) is None
 
 
 @pytest.mark.parametrize("command", [("user", "add"), ("user", "passwd")])

@@ -479,8 +479,8 @@ async def test_an_api_token_acts_as_its_user_and_never_as_another(
     if as_variable:
         monkeypatch.setenv(f"COORDINATOR_{name.upper()}", given.pop(name))
     of_root = await root.issue_token("root", "top")
-    StoredTokens().store(guarded.addresses, "root", of_root.token, 60_000)
     async with aio.connect(guarded.addresses, **given) as client:
+        StoredTokens().store(guarded.addresses, "root", of_root.token, 60_000)
         assert (await client.auth_status()).user == "ann"
         await root.revoke_api_token(created.id)
         file.unlink()
@@ -510,6 +510,25 @@ async def test_a_program_goes_on_when_the_token_in_its_file_is_rotated(
 def test_a_token_file_may_have_the_encoding_of_any_shell(tmp_path: Path, encoding: str) -> None:
     (file := tmp_path / "token").write_bytes("hush\r\n".encode(encoding))
     assert find_credentials([NOWHERE], None, None, {}, token_file=file).token == "hush"
+
+
+@pytest.mark.parametrize("has_certificate", [False, True])
+def test_only_the_token_variable_yields_to_a_stored_login_or_a_certificate(
+    tmp_path: Path, has_certificate: bool
+) -> None:
+    environment = {"COORDINATOR_TOKEN": "shared", "COORDINATOR_TOKENS": str(tmp_path / "logins")}
+
+    def token(**given: str) -> str:
+        return find_credentials(
+            [NOWHERE], None, None, environment, has_certificate=has_certificate, **given
+        ).token
+
+    assert token() == ("" if has_certificate else "shared")
+    StoredTokens(environment).store([NOWHERE], "ann", "stored", 60_000)
+    assert (token(), token(token="given")) == ("stored", "given")
+    (file := tmp_path / "token").write_text("mounted")
+    environment["COORDINATOR_TOKEN_FILE"] = str(file)
+    assert token() == "mounted"
 
 
 def test_arguments_and_named_users_go_before_a_token_in_the_environment() -> None:
