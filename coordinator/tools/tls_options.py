@@ -23,11 +23,6 @@ VARIABLES = {
 """The environment variables for each system's CA file, certificate and key. Other systems have no such variables."""
 FILES = ("cacert", "cert", "key")
 SERVER_NAMES = {"Coordinator": "COORDINATOR_SERVER_NAME", "Consul": "CONSUL_TLS_SERVER_NAME"}
-SWITCHES = {
-    "etcd": ("ETCDCTL_INSECURE_TRANSPORT", ("0", "f", "false")),
-    "Consul": ("CONSUL_HTTP_SSL", ("1", "t", "true")),
-}
-"""The variable with which each system's tools turn TLS on, and the values that do so."""
 
 Command = Callable[..., None]
 
@@ -74,11 +69,10 @@ def tls_of(given: Mapping[str, Any]) -> tuple[Tls, Tls]:
 def tls_for(system: str, addresses: str, files: Tls) -> Tls | None:
     """Returns the TLS settings for the value of --from or --to, or None for plain connections.
 
-    Files or an https URL turn TLS on. The system's variable does so unless a URL says http. Raises click.UsageError.
+    Files or an https URL turn TLS on. A variable such as CONSUL_HTTP_SSL does not, because it belongs to the address
+    in another variable, which may have another port or point to the new cluster. Raises click.UsageError.
     """
-    variable, values = SWITCHES.get(system, ("", ()))
-    switched = os.environ.get(variable, "").lower() in values and "http://" not in addresses
-    if files == Tls() and "https://" not in addresses and not switched:
+    if files == Tls() and "https://" not in addresses:
         return None
     if system == "Consul" and not files.ca_file and (folder := os.environ.get("CONSUL_CAPATH")):
         files = replace(files, ca_file=_joined(Path(folder)))
@@ -95,9 +89,7 @@ def tls_for(system: str, addresses: str, files: Tls) -> Tls | None:
 
 def variables_for_tls(system: str) -> list[str]:
     """Returns the names of the variables in this environment that turn TLS on for a system."""
-    switch, values = SWITCHES.get(system, ("", ()))
-    found = [each for each in VARIABLES.get(system, ()) if os.environ.get(each)]
-    return [*found, switch] if os.environ.get(switch, "").lower() in values else found
+    return [each for each in VARIABLES.get(system, ()) if os.environ.get(each)]
 
 
 def _joined(folder: Path) -> Path:

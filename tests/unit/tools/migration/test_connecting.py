@@ -48,7 +48,7 @@ def test_consuls_variables_reach_only_consul_and_yield_to_flags(tmp_path, comman
     with refusing() as (consul, theirs), refusing() as (node, ours):
         variables = {"CONSUL_HTTP_TOKEN_FILE": str(tmp_path / "token"), "CONSUL_HTTP_AUTH": "a:b"}
         variables |= {"CONSUL_HTTP_ADDR": node, "CONSUL_HTTP_SSL": "true"}
-        source, target = (f"http://{consul}", node)[:: -1 if command is export_consul else 1]
+        source, target = (consul, node)[:: -1 if command is export_consul else 1]
         words = ["--from", source, "--to", target, *[f"--consul-token={flag}"] * (flag is not None)]
         said = CliRunner().invoke(command, words, env=variables).output
     assert "403" in said and "can't connect" not in said
@@ -69,7 +69,7 @@ def test_tls_variables_apply_only_to_their_system(monkeypatch):
     monkeypatch.setenv("CONSUL_CAPATH", "unused")
     monkeypatch.setenv("COORDINATOR_SERVER_NAME", "ours")
     monkeypatch.setenv("ETCDCTL_INSECURE_TRANSPORT", "false")
-    assert tls_for("etcd", "a:1", Tls()) == Tls()
+    assert tls_for("etcd", "a:1", Tls()) is None
     for system, name in ("Consul", "theirs"), ("Coordinator", "ours"):
         assert tls_for(system, "a:1", Tls()) is None
         assert tls_for(system, "a:1", Tls("ca")) == Tls("ca", server_name=name)
@@ -126,7 +126,7 @@ def test_a_bridge_says_plainly_that_a_server_is_down():
 
 
 def test_the_variables_that_turn_tls_on_are_named_to_users_of_a_plain_port(monkeypatch):
-    monkeypatch.setenv("CONSUL_HTTP_SSL", "true")
+    monkeypatch.setenv("CONSUL_CACERT", "ca.pem")
     with refusing() as (consul, _):
         (fault,) = Probe("Consul", HTTP, Tls()).faults([consul])
-    assert fault.text.endswith("connect without TLS (unset CONSUL_HTTP_SSL)")
+    assert fault.text.endswith("connect without TLS (unset CONSUL_CACERT)")
