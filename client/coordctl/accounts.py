@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from coordctl import arguments, output
-from coordctl.options import error_message, options, shared_options, warn
+from coordctl.options import options, shared_options, warn
 from coordctl.passwords import password_file, read_password
 from coordctl.permissions import (
     beyond,
@@ -82,10 +82,7 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
 @click.command(short_help="Ends the login that `login` stored.")
 @shared_options
 def logout() -> None:
-    """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes.
-
-    If the cluster can't end the login, the command still deletes the token, prints a warning, and exits with 0.
-    """
+    """Deletes the token that `login` stored for the nodes in --endpoints, and ends its login on all nodes."""
     found = StoredTokens().forget(parse_endpoints(options().endpoints))
     try:
         for token in found:
@@ -95,9 +92,10 @@ def logout() -> None:
                 client.log_out(token)
     except errors.CoordinatorError as error:
         warn(
-            "the token is deleted here, but a copy may work until it expires or the password changes: "
-            + error_message(error, options().endpoints)
+            "the token is deleted here, but a copy may work until it expires or the password changes"
         )
+        if getattr(error, "reason", "") != "OLD_VERSION":
+            raise
     report("logged out" if found else "you were not logged in", logged_out=bool(found))
 
 

@@ -54,7 +54,7 @@ def test_a_logout_outlasts_a_dead_node_deleted_keys_and_restarts(
         wait_until(lambda: root.get("/system/logouts/root"), WAIT_S)
         cluster.stop()
         StoredTokens().store(cluster.endpoints, "root", other, 600_000)
-        assert "a copy may work" in run("logout", "--timeout", "0.2")
+        assert "a copy may work" in run("logout", "--timeout", "0.2", code=4)
         assert StoredTokens().find(cluster.endpoints) is None
         cluster.start()
         for endpoint in cluster.endpoints:

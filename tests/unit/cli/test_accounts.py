@@ -53,12 +53,12 @@ def test_log_in_and_out(coordctl: Coordctl) -> None:
     assert "secret" not in done.output
 
 
-def test_a_logout_without_a_cluster_deletes_the_token_and_warns(coordctl: Coordctl) -> None:
+def test_a_logout_without_a_cluster_deletes_the_token_and_fails(coordctl: Coordctl) -> None:
     StoredTokens().store([NOWHERE], "ann", "abc", 60_000)
     coordctl.client.answers["log_out"] = Unavailable("no node answers")
     done = coordctl.run("logout", "--endpoints", NOWHERE)
-    assert (done.exit_code, done.stdout) == (0, "logged out\n")
-    assert "a copy may work" in done.stderr and "no node answers" in done.stderr
+    assert (done.exit_code, done.stdout) == (4, "")
+    assert "a copy may work" in done.stderr
     assert StoredTokens().find([NOWHERE]) is None
 
 
