@@ -56,8 +56,8 @@ def test_log_in_and_out(coordctl: Coordctl) -> None:
 def test_a_logout_without_a_cluster_deletes_the_token_and_fails(coordctl: Coordctl) -> None:
     StoredTokens().store([NOWHERE], "ann", "abc", 60_000)
     coordctl.client.answers["log_out"] = Unavailable("no node answers")
-    done = coordctl.run("logout", "--endpoints", NOWHERE)
-    assert (done.exit_code, done.stdout) == (4, "")
+    done = coordctl.run("logout", "--endpoints", NOWHERE, code=4)
+    assert not done.stdout
     assert "a copy may work" in done.stderr
     assert StoredTokens().find([NOWHERE]) is None
 
