@@ -292,79 +292,68 @@ def _remember(context: click.Context, parameter: click.Parameter, value: Any) ->
         context.find_root().obj = None
 
 
+def _shared(*names: str, **settings: Any) -> Callable[[CommandT], CommandT]:
+    """Declares an option whose value goes to `options()` instead of the command's function."""
+    return click.option(*names, expose_value=False, callback=_remember, **settings)
+
+
 def shared_options(command: CommandT) -> CommandT:
     """Adds the options that `coordctl` accepts before and after the name of a command."""
     for decorate in (
         *(
-            click.option(
+            _shared(
                 option,
                 name,
                 metavar="NAME" if name == "server_name" else "FILE",
-                expose_value=False,
-                callback=_remember,
                 help=f"{meaning}  [default: ${VARIABLES[name]}]",
             )
             # Reverse the order, because the help lists the option that is added last at the top.
             for name, (option, meaning) in reversed(TLS_OPTIONS.items())
         ),
-        click.option(
+        _shared(
             "--token-file",
             metavar="FILE",
-            expose_value=False,
-            callback=_remember,
             help=f"Read the API token from this file.  [default: ${TOKEN_FILE_VARIABLE}]",
         ),
-        click.option(
+        _shared(
             "--token",
             metavar="SECRET",
-            expose_value=False,
-            callback=_remember,
             help="An API token, instead of --user. On the command line, it is visible to other users of this machine.  "
             f"[default: ${TOKEN_VARIABLE}, unless there is a login or a client certificate]",
         ),
-        click.option(
+        _shared(
             "--user",
             type=arguments.text,
             metavar="NAME[:PASSWORD]",
-            expose_value=False,
-            callback=_remember,
             help="The user to log in as. A missing password is prompted for; a password on the command line is visible "
             f"to other users of this machine.  [default: ${USER_VARIABLE} and ${PASSWORD_VARIABLE}, or the user of "
             "`coordctl login`]",
         ),
-        click.option(
+        _shared(
             "--timeout",
             "timeout_s",
             type=click.FloatRange(min=0, min_open=True),
             metavar="SECONDS",
-            expose_value=False,
-            callback=_remember,
             help=f"The timeout of each request, in seconds.  [default: {TIMEOUT_S_DEFAULT:g}]",
         ),
-        click.option(
+        _shared(
             "-o",
             "--output",
             type=click.Choice(["table", "json"], case_sensitive=False),
-            expose_value=False,
-            callback=_remember,
             help="The output format: tables for people, or JSON for programs.  [default: table]",
         ),
-        click.option(
+        _shared(
             "--endpoints",
             type=arguments.text,
             metavar="HOST:PORT,…",
-            expose_value=False,
-            callback=_remember,
             help="Nodes to connect to, tried in this order. If any endpoint starts with https://, all use TLS.  "
             f"[default: the context's endpoints, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
         ),
-        click.option(
+        _shared(
             "--context",
             type=arguments.text,
             metavar="NAME|DIR/",
             shell_complete=complete_context,
-            expose_value=False,
-            callback=_remember,
             help="Take the endpoints, certificates and user from this context (see `coordctl context`), or from the "
             "administrator's folder that `coordinator init` created.  "
             f"[default: ${CONTEXT_VARIABLE}, or, if no endpoints are given, the context chosen with "
