@@ -46,12 +46,17 @@ def spawn(node: Node, nodes: Sequence[Node], how: Launch) -> tuple[int, str]:
 
 
 def start(
-    arguments: Sequence[str], log: Path, namespace: str = "", socket_user: int = 0
+    arguments: Sequence[str],
+    log: Path,
+    namespace: str = "",
+    socket_user: int = 0,
+    source: Path | None = None,
 ) -> tuple[int, str]:
     """Runs `coordinator` with these arguments; returns its pid and identity.
 
     `namespace` is the network namespace; if it is empty, the node uses the network of this program.
     With `socket_user`, which needs root, routing rules see the node's sockets as those of that user id.
+    `source` is a folder with the version to run, such as one from `releases.unpack`.
     """
     birth = {
         "arguments": arguments,
@@ -61,7 +66,7 @@ def start(
         "socket_user": socket_user,
     }
     with _lock:
-        fork_server = _fork_server(next(_turns))
+        fork_server = _fork_server(next(_turns), source)
         assert fork_server.stdin is not None and fork_server.stdout is not None
         fork_server.stdin.write(json.dumps(birth).encode() + b"\n")
         fork_server.stdin.flush()
@@ -72,12 +77,15 @@ def start(
 
 
 @cache
-def _fork_server(number: int) -> subprocess.Popen[bytes]:
+def _fork_server(number: int, source: Path | None) -> subprocess.Popen[bytes]:
     """Returns a program that runs `main` until this process ends."""
+    environment = {k: v for k, v in os.environ.items() if not k.startswith(SETTING)}
+    if source:
+        environment["PYTHONPATH"] = os.pathsep.join(map(str, (source, source / "client", ROOT)))
     fork_server = subprocess.Popen(
         [sys.executable, "-m", "tests.cluster.fork_server"],
-        cwd=ROOT,
-        env={k: v for k, v in os.environ.items() if not k.startswith(SETTING)},
+        cwd=source or ROOT,
+        env=environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         start_new_session=True,

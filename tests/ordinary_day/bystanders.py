@@ -100,14 +100,19 @@ async def views(day: Day) -> None:
 
 @bystander
 async def registered_programs(day: Day) -> None:
-    async def not_found(request: web.BaseRequest) -> int:
-        return 404
-
     for service, (kind, number) in programs.FLEET.items():
         if kind is programs.Spring:
             await programs.change_settings(day, service)
         await asyncio.gather(*[programs.start(day, service) for _ in range(number)])
-    # Behind a mapped port, Spring announces the container's inner port, which another program has on the host.
+
+
+@bystander
+async def spring_behind_a_mapped_port(day: Day) -> None:
+    """Spring announces the container's inner port, which another program has on the host."""
+
+    async def not_found(request: web.BaseRequest) -> int:
+        return 404
+
     inner = await day.serve(not_found)
     await programs.start(day, "orders", metadata={"management.port": str(inner)})
 

@@ -101,6 +101,8 @@ class Process:
         """The trigger that excuses failed calls to this process."""
         self.arguments: list[str] = []
         self.socket_user = 0
+        self.source: Path | None = None
+        """The folder with the version that the next start runs. The default is this checkout."""
         self.pid, self._identity = 0, ""
 
     @property
@@ -109,7 +111,11 @@ class Process:
 
     async def start(self) -> None:
         self.pid, self._identity = await asyncio.to_thread(
-            fork_server.start, self.arguments, self.log, socket_user=self.socket_user
+            fork_server.start,
+            self.arguments,
+            self.log,
+            socket_user=self.socket_user,
+            source=self.source,
         )
         url = f"http://{self.gateways.get('http', self.gateways['consul'])}/readyz"
 
@@ -137,7 +143,7 @@ class Process:
 
 
 class Production(AsyncExitStack):
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, source: Path | None = None) -> None:
         super().__init__()
         self.folder, self.setup = folder, folder / "setup"
         self.bundle = folder / "bundle.pem"
@@ -147,6 +153,8 @@ class Production(AsyncExitStack):
         ]
         self.agent = Process("agent", folder, "consul", "dns")
         self.processes = [*self.nodes, self.agent]
+        for process in self.processes:
+            process.source = source
         self.endpoints = [node.client for node in self.nodes]
         self.tls: dict[str, Tls] = {}
         self.tokens: dict[str, str] = {}
@@ -196,6 +204,12 @@ class Production(AsyncExitStack):
         files = ["--cacert", tls.ca_file, "--cert", tls.cert_file, "--key", tls.key_file]
         return ["--endpoints", ",".join(self.endpoints), "--timeout", str(SETTLE_S), *files]
 
+    async def coordctl(self, *words: str) -> str:
+        """Runs a command as the administrator, and returns its output."""
+        done = await asyncio.to_thread(CliRunner().invoke, root, [*words, *self.options("root")])
+        assert done.exit_code == 0, done.output
+        return done.stdout
+
     def _install(self, node: Process) -> None:
         own = self.setup / node.name
         file = own / "coordinator.toml"
@@ -225,9 +239,7 @@ class Production(AsyncExitStack):
             await admin.add_user(name)
             await admin.grant_role(name, name)
             for grant in grants:
-                words = ["role", "grant", name, *grant.split(), *self.options("root")]
-                done = await asyncio.to_thread(CliRunner().invoke, root, words)
-                assert done.exit_code == 0, done.output
+                await self.coordctl("role", "grant", name, *grant.split())
         for team in SERVICES:
             self.tokens[team] = (await admin.create_api_token(team)).secret
             await admin.set_quota(user=team, sessions=200, watches=200, writes_per_s=1000)

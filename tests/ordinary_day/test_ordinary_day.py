@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import time
+from functools import partial
 from importlib import import_module
 from itertools import count
 from pathlib import Path
@@ -16,9 +17,9 @@ import pytest
 
 from tests.cluster import callers
 from tests.cluster.registrants import SETTLE_S
-from tests.ordinary_day import batch_jobs, events, on_call, safeguards
+from tests.ordinary_day import batch_jobs, events, on_call, safeguards, upgrade
 from tests.ordinary_day.bystanders import BYSTANDERS
-from tests.ordinary_day.day import Day
+from tests.ordinary_day.day import Day, Event
 from tests.ordinary_day.judge import Judge
 from tests.ordinary_day.model import TTL_S
 from tests.ordinary_day.network_faults import broken_link, dead_name_server
@@ -39,14 +40,12 @@ for module in sorted(Path(__file__).parent.glob("*_events.py")):
     import_module(f"tests.ordinary_day.{module.stem}")
 
 
-async def live_through(day: Day, seed: int, duration_s: float) -> None:
-    """Plays rounds of all events, and begins none after `duration_s`.
+async def live_through(day: Day, chosen: list[Event], seed: int, duration_s: float = 0) -> None:
+    """Plays rounds of the events, and begins none after `duration_s`.
 
     A restart of the nodes resets timers and back-offs, which hides faults. So in every other round, and in the first,
     it waits until the other events are over.
     """
-    chosen = [e for e in events.EVENTS if re.search(os.environ.get("EVENTS", ""), e.play.__name__)]
-    assert chosen, "EVENTS matches no event"
     restart = [each for each in chosen if each is events.rolling_restart]
     others = [each for each in chosen if each not in restart]
     ends_at = time.monotonic() + duration_s
@@ -62,7 +61,11 @@ async def live_through(day: Day, seed: int, duration_s: float) -> None:
             return
 
 
-async def spend_day(tmp_path, monkeypatch, duration_s, *faults):
+async def spend_day(
+    tmp_path, monkeypatch, *faults, plan=live_through, bystanders=BYSTANDERS, source=None
+):
+    chosen = [e for e in events.EVENTS if re.search(os.environ.get("EVENTS", ""), e.play.__name__)]
+    assert chosen, "EVENTS matches no event"
     need_addresses(*events.ADDRESSES, batch_jobs.NEIGHBOUR)
     # gRPC's own resolver would ask the machine's name server about `localhost`.
     monkeypatch.setenv("GRPC_DNS_RESOLVER", "native")
@@ -71,14 +74,14 @@ async def spend_day(tmp_path, monkeypatch, duration_s, *faults):
     print(f"SEED={seed}; the logs and record.txt are in {tmp_path}")
     with (tmp_path / "record.txt").open("w") as record:
         judge = Judge(record)
-        async with Production(tmp_path) as production, Day(production, judge) as day:
+        async with Production(tmp_path, source) as production, Day(production, judge) as day:
             await production.start()
             day.background(judge.clock.run(lambda: [each.pid for each in production.processes]))
             day.background(judge.clock.measure_disk(tmp_path / "synced"))
             try:
-                for start in (safeguards.watch, *BYSTANDERS, *faults):
+                for start in (safeguards.watch, *bystanders, *faults):
                     await start(day)
-                await live_through(day, seed, duration_s)
+                await plan(day, chosen, seed)
             finally:
                 await day.finish()
                 starved = f"the machine was starved for {judge.clock.starved_s:.0f} s"
@@ -89,7 +92,7 @@ async def spend_day(tmp_path, monkeypatch, duration_s, *faults):
 
 @pytest.mark.parametrize("duration_s", FORMS)
 async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, duration_s):
-    await spend_day(tmp_path, monkeypatch, duration_s)
+    await spend_day(tmp_path, monkeypatch, plan=partial(live_through, duration_s=duration_s))
 
 
 @pytest.mark.timeout(900)
@@ -98,10 +101,22 @@ async def test_nobody_notices_a_network_fault(request, tmp_path, front_only, mon
     if fault is broken_link and os.geteuid():
         pytest.skip("can't create namespaces with several users")
     if not ran_in_namespace(request):
-        await spend_day(tmp_path, monkeypatch, 0, fault)
+        await spend_day(tmp_path, monkeypatch, fault)
 
 
 @pytest.mark.timeout(1200)
 async def test_nobody_is_woken(tmp_path, front_only, monkeypatch):
     monkeypatch.setenv("COORDINATOR_METRICS_NAME_SERVICES", "true")
-    await spend_day(tmp_path, monkeypatch, 0, on_call.watch)
+    await spend_day(tmp_path, monkeypatch, on_call.watch)
+
+
+@pytest.mark.timeout(2400)
+async def test_nobody_notices_an_upgrade(request, tmp_path, front_only, monkeypatch):
+    if upgrade.ran_with_old_release(request, tmp_path):
+        return
+    spend = partial(spend_day, tmp_path, monkeypatch, source=upgrade.IMPORTED)
+    if os.environ.get("CONTROL"):
+        # The ordinary day without an upgrade shows what the old release fails by itself.
+        await spend()
+    else:
+        await spend(plan=upgrade.forward_back_and_forward, bystanders=upgrade.FIRST_BYSTANDERS)

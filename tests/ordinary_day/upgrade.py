@@ -1,0 +1,133 @@
+"""A day on which a cluster of 0.6.0 is upgraded, goes back, and is upgraded again. Its clients stay on 0.6.0."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+
+import pytest
+
+import coordctl
+import coordinator
+import coordinator_client
+from scripts.environment import ROOT
+from tests.cluster import fork_server
+from tests.faults import releases
+from tests.ordinary_day.bystanders import BYSTANDERS
+from tests.ordinary_day.day import Day, Event
+from tests.ordinary_day.events import MACHINE, restart
+from tests.ordinary_day.model import TTL_S
+from tests.ordinary_day.production import Process
+from tests.ordinary_day.safeguards import scrape
+
+OLD_COMMIT, OLD_VERSION = releases.V0_6_0, "0.6.0"
+UPGRADE_TO = "TESTS_UPGRADE_TO"
+"""The environment variable that tells the process with the old release which version this checkout has."""
+IMPORTED = Path(coordinator.__file__).parents[1]
+"""The folder from which this process has imported the product."""
+
+OLD_LIBRARY_FAILS = {
+    "crash_beside_an_ejected_instance": "A retry never reaches an ejected instance.",
+    "pause_on_a_hash_ring": "Each request rebuilds the ring during a pause.",
+    "grpc_server_restarts_while_listed": "Calls fail until gRPC's back-off ends.",
+    "job_starts_beside_a_silent_node": "A view opens with its file before a second node is tried.",
+    "one_of_two_logins_ends": "The library has no `log_out`.",
+}
+"""The events that are left out, each with the reason why it fails on 0.6.0 without any upgrade."""
+OLD_SERVER_FAILS = {
+    "deployment_behind_a_gate": "An instance that starts stops the rollout.",
+    "lock_holders_die_during_a_rollout": "Clients that renew rarely delay the end of the locks.",
+    "start_beside_a_thousand_dead_instances": "The probes of new instances come late.",
+    "reboots_that_nearly_outlast_the_critical_timeout": "Healthy instances are removed.",
+    "spring_programs_start_without_a_change": "Every new program is refreshed.",
+    "changed_settings": "All programs are refreshed at once.",
+    "spring_behind_a_mapped_port": "The refresh goes only to the inner port.",
+    "deployment_of_the_webhook_receiver": "The slow receiver never catches up.",
+    "crash_among_bursts_of_short_jobs": "A burst counts as overload, which delays the removal.",
+    "a_neighbour_makes_many_dns_lookups": "HAProxy loses its backends.",
+    "two_programs_retry_old_passwords": "The right password gets no turn.",
+    "new_bundle_and_renewed_certificates": "An unusable authority blocks all reloads.",
+    "backlog_at_its_quota": "The quota refuses the claim of an item.",
+}
+"""The same for faults of the nodes and the agent. These events and bystanders begin only after the last pass."""
+FIRST_BYSTANDERS = [each for each in BYSTANDERS if each.__name__ not in OLD_SERVER_FAILS]
+
+
+def ran_with_old_release(request: pytest.FixtureRequest, folder: Path) -> bool:
+    """Runs the calling test again in a process that imports the old release, and returns True if it passed.
+
+    In that process, it returns False. The library, `coordctl` and `coordinator init` are the old ones there.
+    """
+    if UPGRADE_TO in os.environ:
+        assert coordinator.__version__ == coordinator_client.__version__ == OLD_VERSION
+        assert Path(coordctl.__file__).is_relative_to(IMPORTED)
+        return False
+    old = releases.unpack(OLD_COMMIT, folder / "old")
+    if old is None:
+        pytest.skip(f"the history does not contain {OLD_COMMIT}")
+    command = [
+        *(sys.executable, "-m", "pytest", "-qs", "-pno:cacheprovider"),
+        f"--basetemp={folder / 'day'}",
+        f"--override-ini=pythonpath={shlex.join([str(old), str(ROOT)])}",
+        f"{request.path}::{request.node.name}",
+    ]
+    env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    env |= releases.environment(old) | {UPGRADE_TO: coordinator.__version__}
+    ended = subprocess.run(command, cwd=old, env=env)
+    assert ended.returncode == 0, "the test failed with the old release: see its output"
+    return True
+
+
+def version_in(source: Path) -> str:
+    return os.environ[UPGRADE_TO] if source == ROOT else OLD_VERSION
+
+
+async def check_versions(day: Day) -> None:
+    """Asks each node for its version. An agent reports none, but is forked from the same processes as the nodes."""
+    for node in day.production.nodes:
+        (info,) = [series for series in await scrape(node) if series.startswith("info{")]
+        assert f'version="{version_in(node.source)}' in info, info
+
+
+def switch(process: Process, source: Path, *uses: str) -> Event:
+    """Returns an event that restarts a process with another version, but the same settings and data."""
+
+    async def play(day: Day, random: Random) -> None:
+        process.source = source
+        await restart(day, process)
+        await check_versions(day)
+        # Each mix of versions outlasts a TTL, so that sessions end if it loses their keep-alives.
+        await asyncio.sleep(TTL_S + random.uniform(1, 3))
+
+    play.__name__ = f"the switch of {process.name} to {version_in(source)}"
+    return Event(play, (MACHINE, *uses))
+
+
+async def forward_back_and_forward(day: Day, chosen: list[Event], seed: int) -> None:
+    """Plays a round of events during each pass. The switches are among them, so that events meet mixed versions."""
+    production = day.production
+    possible = [each for each in chosen if each.play.__name__ not in OLD_LIBRARY_FAILS]
+    repaired = [each for each in possible if each.play.__name__ in OLD_SERVER_FAILS]
+    others = [each for each in possible if each not in repaired]
+    await check_versions(day)
+    # The new version is compiled and loaded before anything stops, because the agent must return within its TTL.
+    for _ in range(fork_server.FORK_SERVERS):
+        await asyncio.to_thread(fork_server.start, ["--version"], Path(os.devnull), source=ROOT)
+    # 0.6.0 refreshes the first Spring programs all at once when they register. Any later gap still counts.
+    for service in day.settings:
+        day.judge.findings.pop(f"{service} has no instance", None)
+    for number, source in enumerate((ROOT, IMPORTED, ROOT)):
+        switches = [switch(node, source) for node in production.nodes]
+        # The event that uses `archive` sends one DNS query to the agent, and does not repeat it.
+        switches.append(switch(production.agent, source, "archive"))
+        await day.play([*others, *switches], f"{seed} {number}")
+    await production.coordctl("upgrade", "finalize")
+    for start in BYSTANDERS:
+        if start not in FIRST_BYSTANDERS:
+            await start(day)
+    await day.play(repaired, str(seed))
