@@ -193,6 +193,10 @@ def test_global_values_apply_to_all_pods(repository, image):
         assert pod(objects, owner)["imagePullSecrets"] == [{"name": "pull"}, {"name": "a"}]
 
 
+def test_global_pull_secrets_of_another_form_are_ignored():
+    assert render(**{"global": {"imagePullSecrets": "a"}}) == render()
+
+
 def test_name_override():
     assert "StatefulSet/prod-registry" in render("prod", nameOverride="registry")
 

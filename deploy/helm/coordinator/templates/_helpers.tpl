@@ -45,7 +45,9 @@ imagePullPolicy: {{ . }}
 
 {{- define "coordinator.pullSecrets" -}}
 {{- $all := list -}}
-{{- range concat .Values.imagePullSecrets .Values.global.imagePullSecrets -}}
+{{- /* A parent chart may give this global value another form for its own use. */ -}}
+{{- $global := .Values.global.imagePullSecrets -}}
+{{- range concat .Values.imagePullSecrets (kindIs "slice" $global | ternary $global list) -}}
 {{- $all = append $all (kindIs "string" . | ternary (dict "name" .) .) -}}
 {{- end -}}
 {{- include "coordinator.podFields" (dict "imagePullSecrets" (uniq $all)) -}}
