@@ -12,7 +12,14 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
-from coordinator_common.diagnosis.facts import Certificate, StuckWebhook, TightLimit
+from coordinator_common.diagnosis.facts import (
+    Certificate,
+    LargeRange,
+    Postponement,
+    SkippedKey,
+    StuckWebhook,
+    TightLimit,
+)
 
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
 """Bucket bounds from an eighth of a millisecond to 8 seconds. They are etcd's bounds, plus three lower ones."""
@@ -57,46 +64,7 @@ class BackupStatus:
     """Why the last attempt failed, and what to do. It is empty if that attempt did not fail."""
 
 
-@dataclass(frozen=True)
-class LargeRange:
-    """A key range that etcd clients read or delete in one call, and that is close to a size limit.
-
-    `ExamineResponse` in cluster.proto describes the fields.
-    """
-
-    start: str
-    deleted: bool
-    used: int
-    limit: int
-    assumed: bool = False
-
-
-@dataclass(frozen=True)
-class SkippedKey:
-    """A key that a client wrote to register a service, but that the service catalog ignores.
-
-    `ExamineResponse` in cluster.proto describes the fields.
-    """
-
-    key: str
-    reason: str
-    total: int
-
-
 POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change", "outage")
-
-
-@dataclass(frozen=True)
-class PostponedSessions:
-    """A group of overdue sessions whose expiry the leader is postponing, all for the same reason."""
-
-    cause: str
-    """One of `POSTPONEMENT_CAUSES`."""
-    member: int
-    """The id of the member that is overloaded or silent, or 0 for other causes."""
-    sessions: int
-    delay_s: float
-    """The longest postponement so far, or 0 if it is not known."""
 
 
 class DiskLatency(Histogram):
@@ -176,7 +144,7 @@ class Measures:
         self.sessions_ended = 0
         self.sessions_expired = _counters("silent", "connection_lost")
         """Sessions that this member ended as leader, by cause."""
-        self.postponements: Callable[[], Sequence[PostponedSessions]] = tuple
+        self.postponements: Callable[[], Sequence[Postponement]] = tuple
         """Returns the reasons why this member, as leader, is postponing the expiry of overdue sessions."""
         self.subscriptions = 0
         """The number of pub/sub subscriptions on this member, by channel name or by pattern."""

@@ -16,13 +16,13 @@ from coordinator.access.user_node import REGISTRIES
 from coordinator.catalog.instances import ROOT
 from coordinator.catalog.writing.mirror import Layout, Mirror
 from coordinator.gateways.etcd.layouts import LAYOUTS, registration_of
-from coordinator.metrics.measures import SkippedKey
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.plugins.interface import Host
 from coordinator.state.commands import Range
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
+from coordinator_common.diagnosis.facts import SkippedKey
 from coordinator_common.printing import spell_key
 
 ENTRIES_MAX = 256
@@ -71,7 +71,10 @@ class Registries:
         """Returns the first few entries and registry keys that were ignored. The list is empty except on the leader."""
         found = islice(chain(self._ignored.items(), self._mirror.skipped.items()), REPORTED_MAX)
         total = len(self._ignored) + len(self._mirror.skipped)
-        return [SkippedKey(spell_key(key), why[:REASON_LENGTH_MAX], total) for key, why in found]
+        return [
+            SkippedKey(key=spell_key(key), reason=why[:REASON_LENGTH_MAX], total=total)
+            for key, why in found
+        ]
 
     def _entries(self) -> list[tuple[int, bytes, bytes]]:
         """Returns the revision, key and value of each registry's entry, with the most recently written entry last."""

@@ -7,15 +7,16 @@ program runs, nobody notices until the program fails to restart.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from heapq import nlargest
 from typing import Literal
 
-from coordinator.metrics.measures import LargeRange
+from msgspec.structs import replace
+
 from coordinator.node.interface import Node
 from coordinator.state.commands import VISITED_KEYS_MAX, DeleteRange, Op, Range, Selector, leaves_of
 from coordinator.state.results import RangeResult
 from coordinator.state.view import filters, size_of
+from coordinator_common.diagnosis.facts import LargeRange
 from coordinator_common.printing import spell_key
 
 RANGES_MAX = 256
@@ -79,12 +80,12 @@ class WholeRanges:
         for selector, use in ranges:
             start, count = spell_key(selector.key), self._count(selector)
             if use == "delete":
-                yield LargeRange(start, deleted=True, used=count, limit=VISITED_KEYS_MAX)
+                yield LargeRange(start=start, deleted=True, used=count, limit=VISITED_KEYS_MAX)
             elif count and state.size_bytes >= REPORTED_SHARE * size_max:
                 sample = state.sample(selector, SAMPLED_KEYS // len(ranges))
                 size = sum(size_of(kv) - (len(kv.value) if use == "list" else 0) for kv in sample)
                 yield LargeRange(
-                    start, deleted=False, used=size * count // len(sample), limit=size_max
+                    start=start, deleted=False, used=size * count // len(sample), limit=size_max
                 )
 
 

@@ -10,20 +10,16 @@ import msgspec
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
-from coordinator.node.messages import (
-    Backups,
-    Certificate,
-    LargeRange,
-    Postponement,
-    SkippedKey,
-    TightLimit,
-    Vitals,
-)
 from coordinator.node.serving.clone import is_clone
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
-from coordinator_common.diagnosis import facts
-from coordinator_common.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
+from coordinator_common.diagnosis.facts import (
+    Backups,
+    Examination,
+    ExaminedMember,
+    RaisedAlarm,
+    Vitals,
+)
 
 
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
@@ -40,19 +36,11 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         sync_s=measures.journal_sync.recent_p90_s,
         disk_free_bytes=node.disk_free_bytes,
         disk_free_bytes_min=node.limits.disk_free_bytes_min,
-        certificates=msgspec.convert(
-            measures.certificates(), tuple[Certificate, ...], from_attributes=True
-        ),
+        certificates=tuple(measures.certificates()),
         backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
-        postponements=msgspec.convert(
-            measures.postponements(), tuple[Postponement, ...], from_attributes=True
-        ),
-        large_ranges=msgspec.convert(
-            measures.large_ranges(), tuple[LargeRange, ...], from_attributes=True
-        ),
-        skipped_keys=msgspec.convert(
-            measures.skipped_keys(), tuple[SkippedKey, ...], from_attributes=True
-        ),
+        postponements=tuple(measures.postponements()),
+        large_ranges=tuple(measures.large_ranges()),
+        skipped_keys=tuple(measures.skipped_keys()),
         staleness_s=node.freshness.age_s,
         trouble=node.trouble,
         waiting_share=waiting_share,
@@ -61,9 +49,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         listens_elsewhere=measures.listens_elsewhere(),
         lookup_fault=measures.lookup_fault(),
         memory_limit_bytes=measures.memory_limit_bytes(),
-        tight_limits=msgspec.convert(
-            tuple(measures.tight_limits()), tuple[TightLimit, ...], from_attributes=True
-        ),
+        tight_limits=tuple(measures.tight_limits()),
     )
 
 
@@ -93,8 +79,8 @@ async def examine(
             return found
         applied.append(reply.applied_index)
         found.lag = max(0, commit_index - reply.applied_index)
-        vitals = reply.vitals or Vitals(version=reply.figures.version if reply.figures else "")
-        found.vitals = msgspec.convert(vitals, facts.Vitals, from_attributes=True)
+        version = reply.figures.version if reply.figures else ""
+        found.vitals = reply.vitals or Vitals(version=version)
         if reply.vitals is not None:
             found.clock_error_s = abs(time.time() - asked_s) / 2
             found.clock_offset_s = reply.vitals.time_s - asked_s - found.clock_error_s

@@ -8,11 +8,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from itertools import chain, islice
 
-from coordinator.metrics.measures import PostponedSessions
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.state.machine import StateMachine
+from coordinator_common.diagnosis.facts import Postponement
 
 SURVEY_S = 1.0
 """How long the list of postponements is cached."""
@@ -39,13 +39,13 @@ class Survey:
         # were overloaded (`overload_poll`).
         self.suspects: dict[int, None] = {}
         self._surveyed_at = -math.inf
-        self._survey: tuple[PostponedSessions, ...] = ()
+        self._survey: tuple[Postponement, ...] = ()
 
     def drop(self) -> None:
         """Forgets all sessions."""
         self._surveyed_at, self.suspects = -math.inf, {}
 
-    def postponements(self) -> tuple[PostponedSessions, ...]:
+    def postponements(self) -> tuple[Postponement, ...]:
         """Returns how many sessions have outlived their deadline because of problems in the cluster, by cause."""
         now = self._loop.time()
         if now - self._surveyed_at >= SURVEY_S:
@@ -56,7 +56,12 @@ class Survey:
                 delays_s[cause, member] = max(delays_s[cause, member], delay_s)
             self._surveyed_at = now
             self._survey = tuple(
-                PostponedSessions(cause, member, round(count), delays_s[cause, member])
+                Postponement(
+                    cause=cause,
+                    member=member,
+                    sessions=round(count),
+                    delay_s=delays_s[cause, member],
+                )
                 for (cause, member), count in sorted(counts.items())
             )
         return self._survey

@@ -26,7 +26,7 @@ from coordinator.api import cluster as cluster_api
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
-from coordinator.metrics.measures import BackupStatus, LargeRange, SkippedKey
+from coordinator.metrics.measures import BackupStatus
 from coordinator.net.encryption import Encryption
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
 from coordinator.server.server import certificates_of
@@ -44,7 +44,7 @@ from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
 from coordinator_common import names
 from coordinator_common.diagnosis import rules
-from coordinator_common.diagnosis.facts import Certificate
+from coordinator_common.diagnosis.facts import Certificate, LargeRange, SkippedKey
 from tests.support.company import ENDING, FUTURE, Issued, install
 from tests.support.hosting import Hosted, listed
 from tests.support.waiting import soon, wait_until
@@ -447,9 +447,14 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: Examine
 
 
 def test_large_ranges_are_named_once_and_only_to_root(examined: ExaminedCluster) -> None:
-    examined.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
+    examined.a.measures.large_ranges = lambda: [
+        LargeRange(start="", used=60 << 20, limit=48 << 20, assumed=True)
+    ]
     assert "All keys take about 60 MiB" in examined.finds(0, "info large-ranges")
-    large = [LargeRange("/apps/", False, 45 << 20, 48 << 20), LargeRange("/jobs/", True, 9, 10)]
+    large = [
+        LargeRange(start="/apps/", used=45 << 20, limit=48 << 20),
+        LargeRange(start="/jobs/", deleted=True, used=9, limit=10),
+    ]
     examined.b.measures.large_ranges = examined.c.measures.large_ranges = lambda: large
     text = examined.finds(1, "warning large-ranges", "warning large-ranges")
     assert "reads the keys from /apps/ on in one call. They take about 45 MiB" in text
@@ -464,7 +469,9 @@ def test_large_ranges_are_named_once_and_only_to_root(examined: ExaminedCluster)
 def test_skipped_keys_of_registries_are_named_only_to_root(examined: ExaminedCluster) -> None:
     keys = "/system/registries/x", "pay.rpc/1"
     for node in examined.a, examined.b, examined.c:
-        node.measures.skipped_keys = lambda: [SkippedKey(key, "it is odd", 3) for key in keys]
+        node.measures.skipped_keys = lambda: [
+            SkippedKey(key=key, reason="it is odd", total=3) for key in keys
+        ]
     text = examined.finds(1, *["warning registries"] * 3)
     assert "The entry /system/registries/x has no effect: it is odd." in text
     assert "The key pay.rpc/1 is not in the catalog" in text and "3 in all" in text

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from coordinator.gateways.etcd import whole_ranges
-from coordinator.metrics.measures import LargeRange
+from coordinator_common.diagnosis.facts import LargeRange
 from tests.etcd.requests import delete, get, txn
 from tests.unit.gateways.etcd.conftest import Etcd
 
@@ -24,7 +24,9 @@ async def test_a_range_is_reported_before_it_fails(small_etcd: Etcd, in_txn: boo
     await grow(small_etcd, 35)
     assert not small_etcd.gateway.whole_ranges.large()
     await grow(small_etcd, 36)
-    assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", False, 36 * 9_051, 400_000)]
+    assert small_etcd.gateway.whole_ranges.large() == [
+        LargeRange(start="a", used=36 * 9_051, limit=400_000)
+    ]
     await small_etcd.kv("DeleteRange", delete(b"a00"))
     assert not small_etcd.gateway.whole_ranges.large()
 
@@ -36,10 +38,12 @@ async def test_calls_that_keep_working_are_not_reported(small_etcd: Etcd) -> Non
     await small_etcd.range(b"b", b"a")
     await grow(small_etcd, 50)
     assert small_etcd.gateway.whole_ranges.large() == [
-        LargeRange("", False, 50 * 9_051, 400_000, assumed=True)
+        LargeRange(start="", used=50 * 9_051, limit=400_000, assumed=True)
     ]
     await small_etcd.refused(small_etcd.range(b"a", b"b"))
-    assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", False, 50 * 9_051, 400_000)]
+    assert small_etcd.gateway.whole_ranges.large() == [
+        LargeRange(start="a", used=50 * 9_051, limit=400_000)
+    ]
 
 
 @pytest.mark.ci
@@ -54,7 +58,9 @@ async def test_a_delete_is_reported_by_its_number_of_keys(
     monkeypatch.setattr(whole_ranges, "VISITED_KEYS_MAX", 5)
     await small_etcd.kv("DeleteRange", delete(b"a", b"b"))
     await grow(small_etcd, 4)
-    assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", True, 4, 5)]
+    assert small_etcd.gateway.whole_ranges.large() == [
+        LargeRange(start="a", deleted=True, used=4, limit=5)
+    ]
 
 
 @pytest.mark.ci
@@ -68,4 +74,6 @@ async def test_many_small_ranges_do_not_displace_a_large_one(
     for number in range(30):
         await small_etcd.range(b"a%02d" % number, b"a%02d~" % number)
     assert len(small_etcd.gateway.whole_ranges._ranges) < 8
-    assert small_etcd.gateway.whole_ranges.large() == [LargeRange("a", False, 40 * 9_051, 400_000)]
+    assert small_etcd.gateway.whole_ranges.large() == [
+        LargeRange(start="a", used=40 * 9_051, limit=400_000)
+    ]
