@@ -7,10 +7,11 @@ import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from types import CoroutineType
-from typing import Any, Protocol, cast
+from typing import Any, ClassVar, Protocol, cast
 
 import structlog
 
@@ -836,44 +837,28 @@ class FrontConnection(asyncio.Protocol):
             self._transport.abort()
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class FrontCall:
     """The common part of unary calls and streaming calls."""
 
-    __slots__ = (
-        "_reader",
-        "connection",
-        "deadline",
-        "headers",
-        "holder",
-        "over",
-        "request_ended",
-        "route",
-        "slot",
-        "stream_id",
-        "task",
-    )
+    unary: ClassVar[bool]
 
-    unary: bool
-
-    def __init__(
-        self, connection: FrontConnection, stream_id: int, headers: RequestHeaders, route: Route
-    ) -> None:
-        self.connection = connection
-        self.stream_id = stream_id
-        self.headers = headers
-        self.route = route
-        self.deadline: float | None = None
-        """When the client stops waiting, in event loop time."""
-        self.slot = 0
-        self.holder: str | None = None
-        """The user whose limit of open calls this call counts towards, or None if the call is not counted."""
-        self.task: asyncio.Future[Any] | None = None
-        """The running method, or the future that it waits for; it is cancelled if the call ends early."""
-        self.request_ended = False
-        """Whether the client sends no more messages."""
-        self.over = False
-        """Whether the response has ended, or the client no longer waits for it."""
-        self._reader: MessageReader | None = None
+    connection: FrontConnection
+    stream_id: int
+    headers: RequestHeaders
+    route: Route
+    deadline: float | None = None
+    """When the client stops waiting, in event loop time."""
+    slot: int = 0
+    holder: str | None = None
+    """The user whose limit of open calls this call counts towards, or None if the call is not counted."""
+    task: asyncio.Future[Any] | None = None
+    """The running method, or the future that it waits for; it is cancelled if the call ends early."""
+    request_ended: bool = False
+    """Whether the client sends no more messages."""
+    over: bool = False
+    """Whether the response has ended, or the client no longer waits for it."""
+    _reader: MessageReader | None = None
 
     @property
     def peer(self) -> str:
