@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from heapq import nlargest
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from coordinator.access.user_quotas import QuotaStatus
+from coordinator.node import messages
 from coordinator_common.diagnosis.facts import QuotaUse, Vitals
 from coordinator_common.printing import spell_key
 
@@ -18,8 +20,10 @@ QUOTAS_MAX = 20
 RESOURCES = ("keys", "size_bytes", "sessions")
 """The limits of a quota that the report covers. Their usage is the same on all members."""
 
+VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
-def without_details(vitals: Vitals, user: str) -> Vitals:
+
+def without_details(vitals: VitalsT, user: str) -> VitalsT:
     """Returns a member's health data with key names and the texts of backup and reload errors hidden.
 
     The error texts are hidden because they may contain file names. Of the tight limits, only those of `user` and of the

@@ -145,7 +145,8 @@ PACKAGES = {
     ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
-        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash",
+        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash "
+        "coordinator_common.diagnosis.facts",
     ),
     "features.flags": allow(
         f"net.http access audit.entries {GATEWAY}",

@@ -10,21 +10,17 @@ import msgspec
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
+from coordinator.node.messages import Vitals
 from coordinator.node.serving.clone import is_clone
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
-from coordinator_common.diagnosis.facts import (
-    Backups,
-    Examination,
-    ExaminedMember,
-    RaisedAlarm,
-    Vitals,
-)
+from coordinator_common.diagnosis import facts
+from coordinator_common.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
 
 
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
     """Returns a member's vitals: the facts that it reports about its own health."""
-    return Vitals(
+    found = facts.Vitals(
         version=BUILD,
         format=node.state.version,
         format_max=VERSION,
@@ -37,7 +33,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         disk_free_bytes=node.disk_free_bytes,
         disk_free_bytes_min=node.limits.disk_free_bytes_min,
         certificates=tuple(measures.certificates()),
-        backups=msgspec.convert(measures.backups, Backups | None, from_attributes=True),
+        backups=msgspec.convert(measures.backups, facts.Backups | None, from_attributes=True),
         postponements=tuple(measures.postponements()),
         large_ranges=tuple(measures.large_ranges()),
         skipped_keys=tuple(measures.skipped_keys()),
@@ -51,6 +47,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         memory_limit_bytes=measures.memory_limit_bytes(),
         tight_limits=tuple(measures.tight_limits()),
     )
+    return msgspec.convert(found, Vitals, from_attributes=True)
 
 
 async def examine(
@@ -79,8 +76,8 @@ async def examine(
             return found
         applied.append(reply.applied_index)
         found.lag = max(0, commit_index - reply.applied_index)
-        version = reply.figures.version if reply.figures else ""
-        found.vitals = reply.vitals or Vitals(version=version)
+        vitals = reply.vitals or Vitals(version=reply.figures.version if reply.figures else "")
+        found.vitals = msgspec.convert(vitals, facts.Vitals, from_attributes=True)
         if reply.vitals is not None:
             found.clock_error_s = abs(time.time() - asked_s) / 2
             found.clock_offset_s = reply.vitals.time_s - asked_s - found.clock_error_s
