@@ -48,6 +48,8 @@ class _Crash(NamedTuple):
     id: str
     revision: int
     time_ms: int
+    reported: bool
+    """Whether the program itself reported that it ended with an error."""
 
 
 class Failures:
@@ -104,7 +106,8 @@ class Failures:
             if not isinstance(batches, Failure) and batches:
                 crashes = self._crashes.setdefault(service, deque(maxlen=CRASHES_MAX))
                 time_ms = author_and_time(batches[0].stamp)[1]
-                crashes.append(_Crash(key[1], revision, time_ms))
+                fault = fault_of(change.cause, change.instance.state.status)
+                crashes.append(_Crash(key[1], revision, time_ms, fault == "program_failed"))
 
     def _rank_on_return(self, change: Change) -> int:
         """Returns the revision of a running program's first registration if the change is its return, or else 0."""
@@ -140,15 +143,19 @@ class Failures:
         """Returns how many instances are healthy, and how many are healthy or have failed.
 
         The instances that are still starting count as failed with `undecided`, and if several instances have crashed
-        after the revision. A crash itself never counts, because a program that exits at a deployment looks the same.
+        after the revision. Of those crashes, only the reported ones count, because a program that just exits at a
+        deployment looks like any other crash.
         """
         tally, since_ms = self.tally(service), self._node.clock.now_ms() - CRASH_MS
-        crashes = sum(
-            each.revision > after_revision and each.time_ms > since_ms
+        crashes = [
+            each
             for each in self._crashes.get(service, ())
-        )
+            if each.revision > after_revision and each.time_ms > since_ms
+        ]
         # Single crashes happen without any flag, whereas a flag that causes one soon causes another.
-        failed = tally.failed + (tally.undecided if undecided or crashes > 1 else 0)
+        reported = sum(each.reported for each in crashes)
+        starting = tally.undecided if undecided or len(crashes) > 1 else 0
+        failed = tally.failed + starting + (reported if reported > 1 else 0)
         return tally.healthy, tally.healthy + failed
 
 

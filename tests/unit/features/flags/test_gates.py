@@ -6,7 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from coordinator.features.flags import failures, rollouts
-from coordinator.state.commands import Put, SessionExpire, SessionOpen, Txn, Write
+from coordinator.state.commands import Put, SessionClose, SessionExpire, SessionOpen, Txn, Write
 from coordinator.state.model import SYSTEM
 from tests.eureka.api import registration
 from tests.support.waiting import idle, until
@@ -172,6 +172,18 @@ async def test_repeated_crashes_stop_a_rollout_until_it_is_resumed(shop):
     await shop.stops()
     await shop.resume()
     await shop.goes_on("starting")
+
+
+async def test_programs_that_keep_ending_with_an_error_stop_a_rollout(shop, monkeypatch):
+    # The moment in which such a program is listed as critical is usually too short for a gate to see.
+    monkeypatch.setattr(failures, "_grace_s", lambda *_, new: 3600)
+    for _ in range(2):
+        await shop.goes_on(None)
+        session = await start(shop, "critical")
+        await shop.goes_on("critical")
+        await shop.consul.propose(SessionClose(session))
+    await until(shop.reason)
+    assert shop.reason().startswith("4 of 6")
 
 
 async def test_a_step_waits_while_instances_start(shop):
