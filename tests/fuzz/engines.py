@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from functools import cache
 from pathlib import Path
+from unittest import mock
 
 from coordinator.consensus import codec
 from coordinator.consensus.codec import Message
@@ -227,7 +228,9 @@ async def _check(content: bytes) -> None:
 
 def check_engine(content: bytes) -> None:
     """Checks that no sequence of messages makes the engine commit too much, or silently violate a guarantee."""
-    LOOP.run(_check(content))
+    # The fuzzer limits only its CPU time, so the engine's pause after a forked history could stretch a run tenfold.
+    with mock.patch("coordinator.consensus.engine.engine.LAST_WORDS_S", 0):
+        LOOP.run(_check(content))
 
 
 def seeds() -> list[bytes]:
