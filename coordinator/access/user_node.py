@@ -296,7 +296,7 @@ class UserNode:
     def for_mirrors(self) -> UserNode:
         """Returns the node for the key-value API of another product, whose tools copy values between clusters.
 
-        Its puts may remove the switch of a feature flag that the user may read; see `flag_switches.py`.
+        Its puts may remove the switch of a feature flag, whatever the user may read; see `flag_switches.py`.
         """
         node = copy(self)
         node._mirrors = True
