@@ -296,8 +296,9 @@ class Connection:
         with self._mutex:
             now_s = io.now_s()
             self.selector.note_failure(endpoint, now_s)
-            # Streams also end when their token expires, which says nothing about the node.
-            if cause and cause.code is not Code.UNAUTHENTICATED and not self.closed:
+            # Streams also end when their token expires, or when this client cancels them. Neither is the node's fault.
+            own_doing = self.closed or cause is io.CANCELED
+            if cause and cause.code is not Code.UNAUTHENTICATED and not own_doing:
                 why = explain(cause.message) or cause.code.name
                 if cause.code is Code.DEADLINE_EXCEEDED or why.startswith(UNANSWERED.message):
                     why = "there was no answer in time, so the node or its leader may hang"

@@ -25,6 +25,7 @@ from coordinator_client._services.grpc_channels.subchannels import (
     TRANSIENT_FAILURE,
     SubchannelTable,
 )
+from coordinator_client._transport.failures import CANCELED
 from tests.support.waiting import until
 from tests.unit.client.services.grpc_channels.echoes import View, instance
 from tests.unit.client.stage import TTL_S, wait_renewed
@@ -141,7 +142,7 @@ def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lin
 
 
 @pytest.mark.parametrize("hindrance", ["lock", "factory"])
-def test_the_state_of_logging_fails_no_call(stage_thread, hindrance):
+def test_the_state_of_logging_fails_no_call(front_only, stage_thread, hindrance):
     stage_thread.stop_front(0)
     with contextlib.ExitStack() as stack:
         stack.callback(outage_log.writer.flush)
@@ -157,6 +158,12 @@ def test_the_state_of_logging_fails_no_call(stage_thread, hindrance):
             )
         with connect(stage_thread.addresses, shuffle=False) as client:
             assert client.get("/a") is None
+
+
+async def test_a_stream_that_the_client_has_cancelled_is_no_loss(stage, lines):
+    async with aio.connect(stage.endpoints) as client:
+        client._connection.leave(stage.endpoints[0], cause=CANCELED)
+    assert not lines()
 
 
 def test_a_restart_is_no_warning_and_hides_no_loss(lines):
