@@ -100,7 +100,9 @@ def test_haproxy_drops_the_last_instance_only_when_told(cluster, tmp_path, name,
         pytest.param("127.0.0.1", 8192, 5, marks=pytest.mark.full, id="indistinguishable"),
     ],
 )
-def test_haproxy_keeps_its_servers_beside_a_batch_job(cluster, tmp_path, source, size, kept):
+def test_haproxy_keeps_its_servers_beside_a_batch_job(
+    front_only, cluster, tmp_path, source, size, kept
+):
     packages.need("haproxy")
     hosts = [f"127.0.1.{n}" for n in range(1, 11)]
     need_addresses(source, *hosts)

@@ -345,6 +345,7 @@ def has_ipv6():
     ],
 )
 def test_every_place_reaches_its_server(request, tmp_path, monkeypatch, faults):
+    monkeypatch.setenv("COORDINATOR_TRANSPORT", "http2")  # grpcio has a resolver of its own.
     if ran_in_namespace(request):
         return
     monkeypatch.chdir(tmp_path)

@@ -234,7 +234,7 @@ async def test_a_view_finds_room_behind_a_load_balancer(stage):
     await balancer.connect()
     async with (
         filled(stage, 1),
-        aio.connect(f"127.0.0.1:{balancer.port}") as client,
+        aio.connect(f"127.0.0.1:{balancer.port}", transport="http2") as client,
         client.cache("/a/") as view,
     ):
         balancer._target = ports[1]
