@@ -80,7 +80,7 @@ def test_commands(fleet, command, names):
 
 
 def test_doctor(fleet):
-    printed = fleet("doctor", code=1)
+    printed = fleet("doctor")
     assert f"dismiss '{DEAD}'" in printed and not HASHES.search(printed), printed
 
 
