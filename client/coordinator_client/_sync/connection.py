@@ -297,7 +297,7 @@ class Connection:
             now_s = io.now_s()
             self.selector.note_failure(endpoint, now_s)
             # Streams also end when their token expires, or when this client cancels them. Neither is the node's fault.
-            own_doing = self.closed or cause is io.CANCELED
+            own_doing = self.closed or (cause and cause.message == io.CANCELED.message)
             if cause and cause.code is not Code.UNAUTHENTICATED and not own_doing:
                 why = explain(cause.message) or cause.code.name
                 if cause.code is Code.DEADLINE_EXCEEDED or why.startswith(UNANSWERED.message):
