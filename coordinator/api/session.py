@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
 
 from coordinator.api import render
 from coordinator.api.convert import Converter
@@ -41,37 +42,27 @@ Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
 """Records which sessions a connection is keeping alive; see `Subscribers.renewing`."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _Renewed:
     """The sessions of one keep-alive stream.
 
     The results of the previous request are cached, because most requests renew the same sessions again.
     """
 
-    __slots__ = (
-        "_ids",
-        "_node",
-        "_numbers",
-        "_results",
-        "_spared_until",
-        "_unswept",
-        "attachments",
-    )
+    _node: Node
+    _unswept: list[int] = field(default_factory=list)
+    """The sessions that `sweep` has yet to check in its current pass."""
+    _spared_until: dict[int, float] = field(default_factory=dict)
+    """The expiry times of sessions that the leader has renewed, but that are not in this member's state yet.
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
-        self._unswept: list[int] = []
-        """The sessions that `sweep` has yet to check in its current pass."""
-        self._spared_until: dict[int, float] = {}
-        """The expiry times of sessions that the leader has renewed, but that are not in this member's state yet.
-
-        `sweep` keeps such a session until its expiry time, although it can't find the session in the local state.
-        """
-        self.attachments: dict[int, int] = {}
-        """Maps each session to its attachment number, with which the leader identifies the stream that renews it."""
-        self._ids: tuple[int, ...] = ()
-        """The session ids of the last request if all those sessions were alive, and otherwise empty."""
-        self._numbers: list[int] = []
-        self._results = b""
+    `sweep` keeps such a session until its expiry time, although it can't find the session in the local state.
+    """
+    attachments: dict[int, int] = field(default_factory=dict)
+    """Maps each session to its attachment number, with which the leader identifies the stream that renews it."""
+    _ids: tuple[int, ...] = ()
+    """The session ids of the last request if all those sessions were alive, and otherwise empty."""
+    _numbers: list[int] = field(default_factory=list)
+    _results: bytes = b""
 
     def numbers(self, ids: tuple[int, ...]) -> list[int]:
         """Returns the attachment number of each session, or 0 for a session that is not attached to this stream."""

@@ -6,6 +6,7 @@ A result consists of a status and a note, which is a text that explains the stat
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import Self
 
 from coordinator.catalog.instances import InstanceState
@@ -18,35 +19,19 @@ NOTE_PAUSE_S_MIN = 10.0
 NOTE_PAUSE_S_MAX = 300.0
 
 
+@dataclass(slots=True, eq=False)
 class ResultCounter:
     """Counts consecutive failures and successes; the status changes when there are enough of them."""
 
-    __slots__ = (
-        "_failures",
-        "_failures_needed",
-        "_initial",
-        "_successes",
-        "_successes_needed",
-        "_warning_at",
-        "status",
-    )
-
-    def __init__(
-        self,
-        failures_before_critical: int,
-        successes_before_passing: int,
-        status: str | None,
-        failures_before_warning: int = 0,
-        initial: str | None = None,
-    ) -> None:
-        self._initial = initial
-        """The status that clients see while `status` is None."""
-        self._warning_at = failures_before_warning
-        self._failures_needed = failures_before_critical
-        self._successes_needed = successes_before_passing
-        self._failures = self._successes = 0
-        self.status = status
-        """`passing`, `warning` or `critical`, or None if there have not been enough runs."""
+    failures_before_critical: int
+    successes_before_passing: int
+    status: str | None
+    """`passing`, `warning` or `critical`, or None if there have not been enough runs."""
+    failures_before_warning: int = 0
+    initial: str | None = None
+    """The status that clients see while `status` is None."""
+    _failures: int = 0
+    _successes: int = 0
 
     @classmethod
     def of(cls, check: Check | None, known: InstanceState | None, initial: str | None) -> Self:
@@ -70,14 +55,15 @@ class ResultCounter:
         if passed:
             self._failures = 0
             self._successes += 1
-            if self._successes >= self._successes_needed:
+            if self._successes >= self.successes_before_passing:
                 self.status = "passing"
         else:
             self._successes = 0
             self._failures += 1
-            if self._failures >= self._failures_needed:
+            was_passing = (self.status or self.initial) == "passing"
+            if self._failures >= self.failures_before_critical:
                 self.status = "critical"
-            elif self._failures == self._warning_at and (self.status or self._initial) == "passing":
+            elif self._failures == self.failures_before_warning and was_passing:
                 self.status = "warning"
         return self.status
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from coordinator.errors import RequestError, Status
@@ -63,57 +64,31 @@ class _Hub(Protocol):
     def forget(self, subscriber: Subscriber) -> None: ...
 
 
+@dataclass(slots=True, weakref_slot=True, eq=False, repr=False)
 class Subscriber:
     """The subscriptions and unread messages of one client. The code that creates a subscriber must close it."""
 
-    __slots__ = (
-        "__weakref__",
-        "_hub",
-        "_queue",
-        "_refuses",
-        "channels",
-        "closed",
-        "cost",
-        "failure",
-        "notify",
-        "patterns",
-        "peer",
-        "queued_bytes",
-        "ready",
-        "shards",
-        "user",
-    )
-
-    def __init__(
-        self,
-        hub: _Hub,
-        notify: Callable[[], None],
-        cost: int,
-        peer: str,
-        refuses: Refuses | None,
-        user: str,
-    ) -> None:
-        self.user = user
-        """The user against whose limits the subscriptions count."""
-        self._hub = hub
-        self._refuses = refuses
-        self.notify = notify
-        """Called when there are messages to take, or when the subscriber has failed."""
-        self.cost = cost
-        """The steps of work that one call of `notify` causes; see `hub.STEPS_PER_TURN`."""
-        self.peer = peer
-        """The client's address, for logs."""
-        # Dictionaries keep the order in which the client subscribed.
-        self.channels: dict[bytes, None] = {}
-        self.patterns: dict[bytes, None] = {}
-        self.shards: dict[bytes, None] = {}
-        self._queue: deque[Delivery] = deque()
-        self.queued_bytes = 0
-        self.ready = False
-        """Whether the hub has already queued a call of `notify` for this subscriber."""
-        self.closed = False
-        self.failure: RequestError | None = None
-        """The error with which the member ended the subscriptions; None if it has not ended them."""
+    _hub: _Hub
+    notify: Callable[[], None]
+    """Called when there are messages to take, or when the subscriber has failed."""
+    cost: int
+    """The steps of work that one call of `notify` causes; see `hub.STEPS_PER_TURN`."""
+    peer: str
+    """The client's address, for logs."""
+    _refuses: Refuses | None
+    user: str
+    """The user against whose limits the subscriptions count."""
+    # Dictionaries keep the order in which the client subscribed.
+    channels: dict[bytes, None] = field(default_factory=dict)
+    patterns: dict[bytes, None] = field(default_factory=dict)
+    shards: dict[bytes, None] = field(default_factory=dict)
+    _queue: deque[Delivery] = field(default_factory=deque)
+    queued_bytes: int = 0
+    ready: bool = False
+    """Whether the hub has already queued a call of `notify` for this subscriber."""
+    closed: bool = False
+    failure: RequestError | None = None
+    """The error with which the member ended the subscriptions; None if it has not ended them."""
 
     @property
     def count(self) -> int:

@@ -149,53 +149,30 @@ Allows = Callable[[Selector], bool]
 """Returns whether the user of a stream may read all keys that a selector names."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Watcher:
     """One watch, with its position."""
 
-    __slots__ = (
-        "filter",
-        "gaps",
-        "next_revision",
-        "queue",
-        "ready",
-        "reviewed",
-        "revoked",
-        "snapshot_after",
-        "snapshot_part",
-        "snapshot_revision",
-        "snapshot_since",
-        "stream",
-        "synced",
-        "variant",
-        "watch_id",
-    )
-
-    def __init__(
-        self,
-        watch_id: int,
-        filter_: Filter,
-        next_revision: int,
-        stream: WatchStream,
-        variant: Hashable = None,
-    ) -> None:
-        self.watch_id = watch_id
-        self.variant = variant
-        self.filter = filter_
-        self.stream = stream
-        # If unsynced, the next revision to read; if synced, events of earlier revisions are ignored.
-        self.next_revision = next_revision
-        self.synced = False
-        self.queue: list[MatchedBatch] = []
-        self.ready = False
-        self.revoked = False
-        # The values of `WatchHub.reviews` and of `len(WatchHub.gaps)` when this watcher was last reviewed.
-        self.reviewed = self.gaps = 0
-        # The revision of the snapshot that is still to be delivered; 0 if there is none.
-        self.snapshot_revision = 0
-        # The keys in that snapshot have been unchanged since this revision.
-        self.snapshot_since = 0
-        self.snapshot_after = b""
-        self.snapshot_part = 0
+    watch_id: int
+    filter: Filter
+    next_revision: int
+    """If the watcher is not `synced`, this is the next revision to read. Otherwise, earlier events are ignored."""
+    stream: WatchStream
+    variant: Hashable = None
+    synced: bool = False
+    queue: list[MatchedBatch] = field(default_factory=list)
+    ready: bool = False
+    revoked: bool = False
+    reviewed: int = 0
+    """The value of `WatchHub.reviews` when this watcher was last reviewed."""
+    gaps: int = 0
+    """The length of `WatchHub.gaps` at that review."""
+    snapshot_revision: int = 0
+    """The revision of the snapshot that is still to be delivered; 0 if there is none."""
+    snapshot_since: int = 0
+    """The keys in that snapshot have been unchanged since this revision."""
+    snapshot_after: bytes = b""
+    snapshot_part: int = 0
 
     @property
     def idle(self) -> bool:
