@@ -22,12 +22,12 @@ from coordinator.errors import RequestError, invalid, too_many_bytes
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import Snapshot
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.accounts import LOGOUTS, Concerned, logouts_key
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn, Write, unchanged
 from coordinator.state.model import SYSTEM, KeyValue
-from coordinator.state.results import Failure, TxnResult
+from coordinator.state.results import TxnResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 
@@ -202,9 +202,8 @@ class Logouts:
                 if (txn := self._correction(key)) is None:
                     return
                 ended.next_write_s = loop.time() + WRITE_INTERVAL_S
-                result = (await self._node.propose(Write(txn, author=SYSTEM), deadline)).result
-                if isinstance(result, Failure):
-                    raise error_of(result)
+                outcome = await self._node.propose(Write(txn, author=SYSTEM), deadline)
+                result = unwrap(outcome.result)
                 if isinstance(result, TxnResult) and result.succeeded:
                     return
 

@@ -28,7 +28,7 @@ from coordinator.net.rpc import (
 )
 from coordinator.node.interface import Node
 from coordinator.node.serving import whole_replies
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.node.serving.key_history import list_versions
 from coordinator.node.serving.numbered_writes import check_window
 from coordinator.node.serving.requests import check_reply
@@ -37,11 +37,9 @@ from coordinator.state.model import KeyValue
 from coordinator.state.past import is_archived
 from coordinator.state.results import (
     DeleteResult,
-    Failure,
     Outcome,
     PutResult,
     RangeResult,
-    Result,
     TxnResult,
 )
 from coordinator.work.scheduler import current_scheduler
@@ -146,9 +144,7 @@ class KVService:
         node = self._node
         size_max = node.limits.range_reply_size_bytes_max
         state = node.state
-        result = state.range(read.query, size_bytes_max=size_max, archived=True)
-        if isinstance(result, Failure):
-            raise error_of(result)
+        result = unwrap(state.range(read.query, size_bytes_max=size_max, archived=True))
         if len(result.kvs) < CACHED_KEYS_MIN:
             encoded = render.encoded_header(node, state.revision, local=read.request.local)
             return PartlyEncoded(render.range_response(result), (encoded,))
@@ -168,7 +164,7 @@ class KVService:
         return self._offer(call, Write(op, self._convert.request_id(request, request.request)))
 
     def _finish_put(self, outcome: Outcome) -> Message:
-        result = _result_of(outcome)
+        result = unwrap(outcome.result)
         assert isinstance(result, PutResult)
         header = render.encoded_header(self._node, outcome.revision, nonce=outcome.nonce)
         return render.encoded_put_response(result, header)
@@ -182,7 +178,7 @@ class KVService:
         )
 
     def _finish_delete(self, outcome: Outcome) -> kv_pb2.DeleteRangeResponse:
-        result = _result_of(outcome)
+        result = unwrap(outcome.result)
         assert isinstance(result, DeleteResult)
         header = render.header(self._node, outcome.revision, nonce=outcome.nonce)
         return render.delete_response(result, header)
@@ -205,14 +201,12 @@ class KVService:
     def _finish_txn(self, finished: Outcome | _Read[Txn]) -> Message:
         node = self._node
         if isinstance(finished, Outcome):
-            result = _result_of(finished)
+            result = unwrap(finished.result)
             assert isinstance(result, TxnResult)
             return render.encoded_txn_response(
                 result, render.encoded_header(node, finished.revision, nonce=finished.nonce)
             )
-        result = node.state.evaluate(finished.query)
-        if isinstance(result, Failure):
-            raise error_of(result)
+        result = unwrap(node.state.evaluate(finished.query))
         check_reply(self._node.limits, result)
         return render.txn_response(result, render.header(node, local=finished.request.local))
 
@@ -222,7 +216,7 @@ class KVService:
             raise invalid("revision", "must be positive")
         request_id = self._convert.request_id(request, request.request)
         outcome = await self._offer(call, Compact(request.revision, request_id))
-        _result_of(outcome)
+        unwrap(outcome.result)
         return kv_pb2.CompactResponse(header=render.header(self._node, outcome.revision))
 
     async def history(self, call: Call, request: kv_pb2.HistoryRequest) -> kv_pb2.HistoryResponse:
@@ -285,10 +279,3 @@ def _range_message(result: RangeResult, header: ResponseHeader, kvs: list[bytes]
     """Returns the reply to a range request, given its already encoded keys."""
     rest = RangeResult((), result.children, result.more, result.count)
     return PartlyEncoded(render.range_response(rest, header), kvs)
-
-
-def _result_of(outcome: Outcome) -> Result:
-    """Returns the result of a command. Raises RequestError if it is a failure."""
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
-    return outcome.result

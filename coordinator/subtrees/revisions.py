@@ -5,11 +5,10 @@ from __future__ import annotations
 from functools import cache, partial
 
 from coordinator.access.user_node import UserNode
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.accounts import Need
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, Event
-from coordinator.state.results import Failure
 from coordinator.subtrees.store import Store
 from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subtree_pb2 as pb
@@ -20,10 +19,8 @@ PAGE_SIZE_BYTES = 256 * 1024
 
 def _events_of(store: Store, revision: int) -> tuple[Event, ...]:
     # This read only serves to fail if the revision is in the future.
-    reached = store.state.range(Range(Selector(b"\0"), revision))
-    batches = reached if isinstance(reached, Failure) else store.state.batches(revision, 1)
-    if isinstance(batches, Failure):
-        raise error_of(batches)
+    unwrap(store.state.range(Range(Selector(b"\0"), revision)))
+    batches = unwrap(store.state.batches(revision, 1))
     return batches[0].events if batches and batches[0].revision == revision else ()
 
 
