@@ -33,11 +33,6 @@ ZONES_MAX = 64
 There is a limit because each zone needs a separately encoded assignment. If a service has more zones, all its callers
 get the same assignment.
 """
-RENAMED_MAX = 4
-"""The most localities that a priority level may have for them to be renamed together; see `assignment_of`.
-
-There is a limit because a client keeps each former locality in memory for 15 minutes.
-"""
 EJECTION_KEY = "xds-ejection"
 """The metadata key that enables outlier detection, if all endpoints set it to `on`.
 
@@ -108,19 +103,17 @@ class _Endpoint(NamedTuple):
 
 
 async def assignment_of(
-    found: EndpointList, zone: str, renames: bool, user: str, reports: Reports
+    found: EndpointList, zone: str, renamed: bool, user: str, reports: Reports
 ) -> Assignment:
     """Returns the assignment for clients in `zone`.
 
-    With `renames`, all localities of a priority level get other names when one is added or dropped (DESIGN.md,
-    "Instances that return").
-
+    With `renamed`, all localities have their second names (DESIGN.md, "Instances that return").
     The first call builds and caches the assignment, and yields to other tasks while it does so.
     """
     shared = found.rendered.get(_Assignments)
     if not isinstance(shared, _Assignments):
         shared = found.rendered[_Assignments] = _Assignments(found.endpoints)
-    return shared.known(zone, renames) or await shared.make(zone, renames, user, reports)
+    return shared.known(zone, renamed) or await shared.make(zone, renamed, user, reports)
 
 
 class _Assignments:
@@ -134,15 +127,15 @@ class _Assignments:
         """The zones whose callers prefer endpoints in their own zone; see the function `_preferred`."""
         self._made: dict[tuple[str, bool], Assignment] = {}
 
-    def known(self, zone: str, renames: bool) -> Assignment | None:
-        return self._made.get((zone if zone in self._preferred else "", renames))
+    def known(self, zone: str, renamed: bool) -> Assignment | None:
+        return self._made.get((zone if zone in self._preferred else "", renamed))
 
-    async def make(self, zone: str, renames: bool, user: str, reports: Reports) -> Assignment:
+    async def make(self, zone: str, renamed: bool, user: str, reports: Reports) -> Assignment:
         async with self._lock.held(user):
             if self._endpoints is None:
                 self._endpoints = await _endpoints_of(self._instances, TimeSlicer(user), reports)
                 self._preferred = _preferred(self._endpoints)
-            key = zone if zone in self._preferred else "", renames
+            key = zone if zone in self._preferred else "", renamed
             if key not in self._made:
                 self._made[key] = await _arrange(self._endpoints, *key, TimeSlicer(user))
             return self._made[key]
@@ -182,7 +175,7 @@ def _preferred(endpoints: list[_Endpoint]) -> set[str]:
 
 
 async def _arrange(
-    endpoints: list[_Endpoint], zone: str, renames: bool, slicer: TimeSlicer
+    endpoints: list[_Endpoint], zone: str, renamed: bool, slicer: TimeSlicer
 ) -> Assignment:
     tiers = defaultdict[int, defaultdict[int, list[bytes]]](lambda: defaultdict(list))
     for each in endpoints:
@@ -195,12 +188,8 @@ async def _arrange(
     # the tiers that have endpoints, because xDS allows no gaps between priorities.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
-        weights = sorted(tiers[tier])
-        among = ""
-        if renames and len(weights) > 1:
-            among = f" of {weights}" if len(weights) <= RENAMED_MAX else " of many"
-        for weight in weights:
-            name, group = f"weight {weight}{among}", tiers[tier][weight]
+        for weight, group in sorted(tiers[tier].items()):
+            name = f"weight {weight}" + " again" * renamed
             total = max(weight, 1) * len(group)
             localities.append(resources.locality(place, name, priority, total, group))
             priorities[place, name] = priority

@@ -41,6 +41,8 @@ target wait instead of failing.
 """
 RIGHTS_CHECK_S = 1.0
 """How often the user's rights are checked again for a target that was refused for lack of permission."""
+CONNECT_S = 20.0
+"""How long gRPC tries to connect to an endpoint."""
 OPENING_S = 0.25
 """How long a stale member waits before its first response, so that the client can first say what it already has."""
 SETTLING_S = 1.0
@@ -334,15 +336,22 @@ class DiscoveryStream:
                 await asyncio.sleep(RIGHTS_CHECK_S)
 
     async def _follow_endpoints(self, name: str, wanted: Wanted) -> NoReturn:
-        user = self._node.user
+        user, renamed = self._node.user, False
+        # The localities of the first priority, and until when each may count as failed (DESIGN.md).
+        doubts: dict[tuple[str, str], float] = {}
         with self._catalog.follow(wanted, "xds", self._stream.peer) as follower:
             while True:
                 found = await follower.next(user, heartbeats=False)
                 assert isinstance(found, EndpointList)
-                zone, renames = self._client.zone, self._client.is_a(C_CORE)
-                await self._update(
-                    name, await assignment_of(found, zone, renames, user, self._reports)
-                )
+                new = await assignment_of(found, self._client.zone, renamed, user, self._reports)
+                now = asyncio.get_running_loop().time()
+                kept = [until for key, until in doubts.items() if key in new.priorities]
+                if 0 < len(kept) < len(doubts) and min(kept) > now and self._client.is_a(C_CORE):
+                    renamed, kept, zone = not renamed, [], self._client.zone
+                    new = await assignment_of(found, zone, renamed, user, self._reports)
+                until = now + CONNECT_S if kept else 0.0
+                doubts = {k: doubts.get(k, until) for k, n in new.priorities.items() if n == 0}
+                await self._update(name, new)
 
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)

@@ -188,32 +188,46 @@ async def test_grpcio_is_made_to_vacate_a_locality_before_it_is_removed(stage):
     assert await stream.ports("a") == []
 
 
-async def test_a_vacated_locality_stays_with_the_rest_of_its_priority(stage, monkeypatch):
-    monkeypatch.setattr(assignments, "RENAMED_MAX", 1)
-    for port, (zone, weight) in enumerate((("x", 1), ("y", 1), ("y", 2), ("y", 3)), 1):
+async def test_a_vacated_locality_stays_with_the_rest_of_its_priority(stage):
+    for port, (zone, weight) in enumerate((("x", 1), ("y", 1), ("y", 2)), 1):
         await stage.add("a", port, zone=zone, weight=weight)
     stream = stage.stream(agent="gRPC C-core linux", zone="x")
     await stream.ask("a")
     await stream.next()
     for port, left, placeholder in (
-        (3, [(0, 1, [1]), (1, 1, [2]), (1, 3, [4])], (1, 1, [0])),
-        (1, [(0, 1, [2]), (0, 3, [4])], (1, 1, [0])),
+        (3, [(0, 1, [1]), (1, 1, [2])], (1, 1, [0])),
+        (1, [(0, 1, [2])], (1, 1, [0])),
     ):
         await stage.put(f"a/state/{port}", {"state": "draining"})
         assert localities((await stream.next())["a"]) == [*left, placeholder]
         assert localities((await stream.next())["a"]) == left
 
 
-@pytest.mark.parametrize(("agent", "renamed"), [("gRPC C-core linux", True), ("gRPC Go", False)])
-async def test_grpcio_gets_a_new_priority_when_its_weights_change(stage, agent, renamed):
+@pytest.mark.parametrize(
+    ("agent", "leaving", "connect_s", "renamed"),
+    [
+        ("gRPC C-core linux", 1, 3600, True),
+        ("gRPC C-core linux", 1, 0, False),
+        ("gRPC C-core linux", 2, 3600, False),
+        ("gRPC Go", 1, 3600, False),
+    ],
+)
+async def test_grpcio_gets_a_new_priority_only_if_all_that_remain_may_be_connecting(
+    stage, monkeypatch, agent, leaving, connect_s, renamed
+):
+    monkeypatch.setattr(streams, "CONNECT_S", connect_s)
     await stage.add("a", 1, weight=1)
     stream = stage.stream(agent=agent)
     await stream.ask("a")
-    (name,) = fields((await stream.next())["a"], 2, 1)
+    (first,) = fields((await stream.next())["a"], 2, 1)
     await stage.add("a", 2, weight=2)
-    if renamed:
-        assert localities((await stream.next())["a"]) == [(0, 1, [1]), (0, 2, [2]), (1, 1, [0])]
-    assert (name not in fields((await stream.next())["a"], 2, 1)) == renamed
+    names = fields((await stream.next())["a"], 2, 1)
+    assert first in names and len(names) == 2
+    await stage.put(f"a/state/{leaving}", {"state": "draining"})
+    if "C-core" in agent:
+        await stream.next()
+    (last,) = fields((await stream.next())["a"], 2, 1)
+    assert (last not in names) == renamed
 
 
 async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
