@@ -75,7 +75,7 @@ async def test_queries_for_one_host_share_a_place_at_the_recursors():
         assert last == [bytes([10, 0, 0, 5])] and not recursors.running
 
 
-async def test_the_cache_does_not_make_a_stale_nodes_answer_younger(consul, tmp_path, monkeypatch):
+async def test_a_stale_nodes_answer_is_cached_within_the_age_limits(consul, tmp_path, monkeypatch):
     real, agent = Nodes.ask, Agent(tmp_path, consul.port, ttl_s=600)
 
     async def ask(nodes, *arguments, **options):
@@ -95,7 +95,13 @@ async def test_the_cache_does_not_make_a_stale_nodes_answer_younger(consul, tmp_
         cached = await agent.get("catalog/service/web?max_stale=1h")
         assert int(cached.headers["X-Consul-LastContact"]) >= 600_000
         assert (await agent.get("catalog/service/web?max_stale=5m")).status == 500
-        assert await found(agent, "web") == "SERVFAIL"
+        assert await found(agent, "web") == ["10.0.0.2"]
+        monkeypatch.setattr("coordinator.agent.dns.trust_s", lambda host: 600.0)
+        await register(consul, "db", "10.0.0.3")
+        agent.host.nodes.down = False
+        assert await found(agent, "db") == ["10.0.0.3"]
+        agent.host.nodes.down = True
+        assert await found(agent, "db") == "SERVFAIL"
 
 
 async def test_a_new_right_ends_the_pauses_of_watches_and_refused_services(
