@@ -27,6 +27,8 @@ Most such targets are dead, so the rate does not grow with their number.
 """
 SEARCH_BURST_S = 10.0
 """Searches may run this far ahead of their rate."""
+CONFIRM_S = 2.0
+"""How long other members may still answer after a run's timeout. Callers get a hung instance for that much longer."""
 
 
 class IndirectProbes:
@@ -76,6 +78,7 @@ class IndirectProbes:
     ) -> dict[asyncio.Task[DelegatedReport | None], str]:
         """Asks as many members as the run needs; returns the awaited reports, each with the name of its member."""
         node, timeout_s, decisive = self._node, check.timeout_s, scheduled.failure_decides(began)
+        timeout_s = min(timeout_s, max(began + timeout_s - self._loop.time(), CONFIRM_S))
         peers = [m.peer for m in node.members() if m.connected and m.peer.id != node.member.id]
         # A decisive run asks all members, because any of them may be behind the same broken link.
         chosen = [peer for peer in peers if decisive or peer.name == scheduled.reached_by]
@@ -121,7 +124,7 @@ class ProbesForOthers:
         try:
             await turn
             check = self._check(question)
-            # The member that asked waits for only one timeout, so a late probe would take a place in vain.
+            # The member that asked waits for at most one timeout, so a late probe would take a place in vain.
             if check is None or self._loop.time() > asked_at + check.timeout_s / 2:
                 return None
             failure = await self._prober.probe(check)

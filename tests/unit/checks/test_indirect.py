@@ -28,6 +28,7 @@ class Network:
 
     def __init__(self, on, names):
         self.on, self.outcomes, self.probes, self.first_failure_at = on, {}, Counter(), None
+        self.answer_s = 0.01
         share = share_of("a", names)
         self.id = next(id for id in map(str, range(99)) if slot_of("pay", id) in share)
         for name, member in zip(names, on.members, strict=True):
@@ -38,7 +39,7 @@ class Network:
         outcome = SILENT if check.target.port == DEAD_PORT else self.outcomes.get(name)
         if outcome and self.first_failure_at is None:
             self.first_failure_at = asyncio.get_running_loop().time()
-        await asyncio.sleep(check.timeout_s if outcome is SILENT else 0.01)
+        await asyncio.sleep({SILENT: check.timeout_s, REFUSED: 0.01}.get(outcome, self.answer_s))
         if isinstance(outcome, NotRun):
             raise outcome
         return outcome
@@ -128,6 +129,26 @@ async def test_a_crash_is_noticed_at_most_one_timeout_later(fault, failures, oth
         took_s = asyncio.get_running_loop().time() - net.first_failure_at
         assert took_s < alone_s + TIMEOUT_S * waits + 0.3 and fault in net.on.note(net.id)
         await net.until(None)
+
+
+async def test_a_long_timeout_is_not_awaited_twice():
+    async with network("abc") as net:
+        await net.register(failures_before_critical=1, interval_ms=10_000, timeout_ms=10_000)
+        net.set("abc", SILENT)
+        await net.until("critical", 40)
+        assert asyncio.get_running_loop().time() - net.first_failure_at < 10 + TIMEOUT_S + 0.3
+
+
+@pytest.mark.parametrize(
+    ("fault", "answer_s", "changes"), [(SILENT, 1.5, 0), (REFUSED, 8, 0), (SILENT, 8, 2)], ids=str
+)
+async def test_a_slow_target_behind_a_broken_link_fails_at_most_one_run(fault, answer_s, changes):
+    async with network("abc") as net:
+        await net.register(failures_before_critical=1, interval_ms=10_000, timeout_ms=10_000)
+        revision, net.answer_s = net.on.revision(), answer_s
+        net.set("a", fault)
+        await asyncio.sleep(60)
+        assert net.on.status(net.id) == "passing" and net.on.revision() == revision + changes
 
 
 @pytest.mark.parametrize("failure", ["status 500", Forbidden("outside")], ids=str)
