@@ -14,7 +14,7 @@ from coordinator.http_framework.failures import key_not_found, revision_mismatch
 from coordinator.http_framework.many_keys import ATTEMPTS_MAX, keys_changed, unchanged_since
 from coordinator.http_framework.selection import one_key
 from coordinator.http_framework.values import Id, WriteRevision, session_of
-from coordinator.node.serving.failures import error_of
+from coordinator.node.serving.failures import unwrap
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -29,7 +29,6 @@ from coordinator.state.commands import (
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.results import (
     DeleteResult,
-    Failure,
     PutResult,
     RangeResult,
     Result,
@@ -149,8 +148,7 @@ def _written(revision: int, *, created: bool, left: int = 0) -> Reply[Written]:
 async def _write(call: HttpCall, op: Put | DeleteRange | Txn) -> tuple[int, Result]:
     """Commits a write through Raft, and returns its revision and result. Raises RequestError."""
     outcome = await call.node.propose(Write(op), call.deadline_s())
-    if isinstance(outcome.result, Failure):
-        raise error_of(outcome.result)
+    unwrap(outcome.result)
     return outcome.revision, outcome.result
 
 
