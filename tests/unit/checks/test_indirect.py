@@ -142,7 +142,7 @@ async def test_a_long_timeout_is_not_awaited_twice():
 @pytest.mark.parametrize(
     ("fault", "answer_s", "changes"), [(SILENT, 1.5, 0), (REFUSED, 8, 0), (SILENT, 8, 2)], ids=str
 )
-async def test_a_slow_target_behind_a_broken_link_fails_at_most_one_run(fault, answer_s, changes):
+async def test_a_slow_target_behind_one_broken_link_fails_at_most_one_run(fault, answer_s, changes):
     async with network("abc") as net:
         await net.register(failures_before_critical=1, interval_ms=10_000, timeout_ms=10_000)
         revision, net.answer_s = net.on.revision(), answer_s
