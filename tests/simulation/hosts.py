@@ -113,7 +113,7 @@ class Hosts:
         self.violations: list[str] = []
         self.on_start: Callable[[ObservedNode], None] = lambda _: None
         """Runs in each process that has started."""
-        self._successors = itertools.count(1 << 40)
+        self.successor_ids = itertools.count(1 << 40)
         """Unique ids for sessions that inherit keys."""
         self.disk_slowness = profile.disk_slowness
         """Slowness of the disks of new machines."""
@@ -174,7 +174,7 @@ class Hosts:
                 f"client:{host.peer.id}",
                 self.profile.limits,
                 self.profile.timing,
-                Guard(self.profile.limits, self.profile.timing, self._successors.__next__),
+                Guard(self.profile.limits, self.profile.timing, self.successor_ids.__next__),
                 host.disk.free_bytes if "disk_low" in self.profile.faults else None,
                 lambda: life.processor_s,
                 measures,

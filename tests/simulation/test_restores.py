@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 
 import pytest
 
@@ -98,6 +99,8 @@ def test_sessions_end_and_revisions_grow(seed: int) -> None:
             scenario = Scenario(profile_of(seed * CLUSTERS + number), loop, None)
             for holder in scenario.holders:
                 holder.number += 1_000 * number  # Its sessions get ids of their own.
+            # A real guard draws random ids, so it never repeats that of a session in the backup.
+            scenario.hosts.successor_ids = itertools.count((number + 1) << 40)
             old_sessions = restore(scenario, chance.choice(backups)) if backups else []
             backups += loop.run_until_complete(run_cluster(scenario, old_sessions))
             assert scenario.oracle.batches[0].revision > highest
