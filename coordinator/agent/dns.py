@@ -183,7 +183,7 @@ class Answers(Forwarder):
         if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
             name = _name(query)
             self._warn("DNS finds no such name, perhaps for lack of rights", name=name, hint=_HINT)
-        # A stale node does not say how old its answer is, so the trust in its token may have run out already.
+        # A stale node's answer has an unknown age, so it is not cached if the down policy limits how long rights hold.
         may_age = STALE not in reply.headers or trust_s(self._host) == math.inf
         if code_of(answer) in (NOERROR, NXDOMAIN) and token == self._token and may_age:
             self._remember(answer, query, stream)

@@ -28,7 +28,10 @@ Most such targets are dead, so the rate does not grow with their number.
 SEARCH_BURST_S = 10.0
 """Searches may run this far ahead of their rate."""
 CONFIRM_S = 2.0
-"""How long other members may still answer after a run's timeout. Callers get a hung instance for that much longer."""
+"""How long this node waits for other members' probes after its own has timed out, unless the timeout is shorter.
+
+The wait is short because a hung instance stays healthy until it ends.
+"""
 
 
 class IndirectProbes:

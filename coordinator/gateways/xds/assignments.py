@@ -107,7 +107,9 @@ async def assignment_of(
 ) -> Assignment:
     """Returns the assignment for clients in `zone`.
 
-    With `renamed`, all localities have their second names (DESIGN.md, "Instances that return").
+    With `renamed`, each locality's name has a suffix, so that clients take it for a new locality (DESIGN.md,
+    "Instances that return").
+
     The first call builds and caches the assignment, and yields to other tasks while it does so.
     """
     shared = found.rendered.get(_Assignments)

@@ -42,7 +42,7 @@ target wait instead of failing.
 RIGHTS_CHECK_S = 1.0
 """How often the user's rights are checked again for a target that was refused for lack of permission."""
 CONNECT_S = 20.0
-"""How long gRPC tries to connect to an endpoint."""
+"""How long a client may take to connect to a new locality, which it may treat as failed until then."""
 OPENING_S = 0.25
 """How long a stale member waits before its first response, so that the client can first say what it already has."""
 SETTLING_S = 1.0
@@ -337,7 +337,8 @@ class DiscoveryStream:
 
     async def _follow_endpoints(self, name: str, wanted: Wanted) -> NoReturn:
         user, renamed = self._node.user, False
-        # The localities of the first priority, and until when each may count as failed (DESIGN.md).
+        # Maps each locality of the first priority to the time until which the client may still be connecting to it.
+        # If only such localities remain, renaming them makes grpcio's calls wait instead of fail (DESIGN.md).
         doubts: dict[tuple[str, str], float] = {}
         with self._catalog.follow(wanted, "xds", self._stream.peer) as follower:
             while True:

@@ -156,7 +156,7 @@ class Watcher:
     watch_id: int
     filter: Filter
     next_revision: int
-    """If the watcher is not `synced`, this is the next revision to read. Otherwise, earlier events are ignored."""
+    """The first revision that the watcher may still get. Unless it is `synced`, it reads history from here."""
     stream: WatchStream
     variant: Hashable = None
     synced: bool = False
@@ -166,11 +166,11 @@ class Watcher:
     reviewed: int = 0
     """The value of `WatchHub.reviews` when this watcher was last reviewed."""
     gaps: int = 0
-    """The length of `WatchHub.gaps` at that review."""
+    """The length of `WatchHub.gaps` when this watcher was last reviewed."""
     snapshot_revision: int = 0
     """The revision of the snapshot that is still to be delivered; 0 if there is none."""
     snapshot_since: int = 0
-    """The keys in that snapshot have been unchanged since this revision."""
+    """The keys in the pending snapshot have been unchanged since this revision."""
     snapshot_after: bytes = b""
     snapshot_part: int = 0
 
