@@ -22,7 +22,9 @@ V0_4_0 = "82f0a555"
 V0_5_0 = "f180e1f8"
 """Release 0.5.0. It supports version 5 of the state."""
 V0_6_0 = "91d3367d"
-"""The newest release, 0.6.0. It supports version 5 of the state."""
+"""Release 0.6.0. It supports version 5 of the state."""
+V0_7_0 = "5fbfda0d"
+"""The newest release, 0.7.0. It supports version 5 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:
