@@ -34,8 +34,8 @@ LOCK = "lock"
 FOUNDED = "journal.founded"
 """An empty file that marks the data folders of a cluster's initial members.
 
-Earlier releases neither write nor read this file. Restoring a snapshot into the folder removes the file, because
-`staging` removes all old files whose names begin with `journal.`.
+Earlier releases neither write nor read this file. Restoring a snapshot into the folder removes the file, in every
+release.
 """
 _PASSING = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
 """Disk errors that may be temporary, so that the next start may succeed."""

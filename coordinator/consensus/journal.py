@@ -34,11 +34,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from coordinator.consensus.disk import Disk
+from coordinator.consensus.file_names import SEGMENT, matching
 from coordinator.consensus.journal_end import EndFile, JournalEnd
 from coordinator.consensus.log_checksums import LogChecksums
 from coordinator.consensus.segments import (
     FORMAT_VERSIONS,
-    PREFIX,
     UNFINISHED,
     SegmentReader,
     damage,
@@ -450,7 +450,7 @@ class Journal:
         self._closed_size += size
 
     def _recover(self) -> None:
-        names = sorted(name for name in self._disk.names() if name.startswith(PREFIX))
+        names = matching(SEGMENT, self._disk.names())
         for name, successor in zip(names, [*names[1:], None], strict=False):
             reader = SegmentReader(self._disk, name, successor)
             size = reader.replay(self)

@@ -7,8 +7,10 @@ frame is torn if a crash interrupted its write.
 from __future__ import annotations
 
 import contextlib
+import re
 
 from coordinator.consensus.disk import Disk, replace_file
+from coordinator.consensus.file_names import REMOVED_PARTNER, UNMET_VOTER
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.journal_end import END, LOST, EndFile, JournalEnd
 from coordinator.consensus.member_set import ConfigurationHistory, MemberSet
@@ -35,14 +37,13 @@ def check_not_forked(disk: Disk) -> None:
         raise HistoryForked(disk.read(FORKED, 0, 1_000).decode(errors="replace").strip())
 
 
-def _ids_in_names(disk: Disk, prefix: str) -> set[int]:
-    ids = (name.partition(prefix)[2] for name in disk.names())
-    return {int(id) for id in ids if id.isdecimal()}
+def _ids_in_names(disk: Disk, pattern: re.Pattern[str]) -> set[int]:
+    return {int(match[1]) for name in disk.names() if (match := pattern.fullmatch(name))}
 
 
 def removed_partners_in(disk: Disk) -> set[int]:
     """Returns `Recovery.removed_partners` of a data folder, even if its journal is damaged."""
-    return _ids_in_names(disk, _REMOVED_PREFIX)
+    return _ids_in_names(disk, REMOVED_PARTNER)
 
 
 class Recovery:
@@ -78,7 +79,7 @@ class Recovery:
             raise DamageError(f"{IDENTITY} is missing", IDENTITY)
         self.journal.end_file = self._end_file
         self.journal.log_checksums.load(disk, folder_id)
-        self.unmet_voters = _ids_in_names(disk, _VOTER_PREFIX)
+        self.unmet_voters = _ids_in_names(disk, UNMET_VOTER)
         """The members that became voters in this member's log before it was ever connected to them."""
         self.removed_partners = removed_partners_in(disk)
         """The members whose removal made this member the only voter in its log."""

@@ -24,6 +24,7 @@ import zstandard
 
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import Disk
+from coordinator.consensus.file_names import SNAPSHOT, matching
 from coordinator.consensus.interface import Rewrite
 from coordinator.consensus.log_checksums import Fingerprint, decode_log_checksums
 from coordinator.consensus.member_set import MemberSet
@@ -113,7 +114,7 @@ class SnapshotStore:
 
     def names(self) -> list[str]:
         """The names of all snapshots, oldest first. Raises OSError."""
-        return sorted(name for name in self._disk.names() if name.startswith(_PREFIX))
+        return matching(SNAPSHOT, self._disk.names())
 
     def begin(
         self,
@@ -404,11 +405,8 @@ def _name(index: int) -> str:
 
 
 def index_in_name(name: str) -> int:
-    """Returns the index that the name of a snapshot contains, or 0 if it contains no index."""
-    try:
-        return int(name.removeprefix(_PREFIX), 16)
-    except ValueError:
-        return 0
+    """Returns the index that the name of a snapshot contains. The name must be one of `SnapshotStore.names`."""
+    return int(name.removeprefix(_PREFIX), 16)
 
 
 def _damage(name: str, what: str) -> DamageError:

@@ -11,14 +11,13 @@ from __future__ import annotations
 import msgspec
 
 from coordinator.consensus.disk import Disk
+from coordinator.consensus.file_names import LOG, STAGED, matching
 from coordinator.consensus.json_format import check_format
 from coordinator.errors import DamageError
 
 PREFIX = "next."
 _PLAN = "plan.json"
 _FORMAT_VERSION = 1
-_REPLACED = ("journal-", "journal.", "snapshot-", "snapshot.")
-"""Prefixes of the files that a replacement removes."""
 
 
 class _Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,7 +33,7 @@ class StagedDisk:
         self._disk = disk
 
     def names(self) -> list[str]:
-        return [n.removeprefix(PREFIX) for n in self._disk.names() if n.startswith(PREFIX)]
+        return [name.removeprefix(PREFIX) for name in matching(STAGED, self._disk.names())]
 
     def size(self, name: str) -> int:
         return self._disk.size(PREFIX + name)
@@ -94,7 +93,7 @@ def finish(disk: Disk) -> None:
     Raises DamageError or OSError.
     """
     if not activated(disk):
-        _remove(disk, [name for name in disk.names() if name.startswith(PREFIX)])
+        _remove(disk, matching(STAGED, disk.names()))
         return
     try:
         check_format(PREFIX + _PLAN, raw := disk.read(PREFIX + _PLAN), _FORMAT_VERSION)
@@ -107,8 +106,7 @@ def finish(disk: Disk) -> None:
         if PREFIX + name in disk.names():
             disk.rename(PREFIX + name, name)
     disk.sync_folder()
-    replaced = (name for name in disk.names() if name.startswith(_REPLACED))
-    _remove(disk, [name for name in replaced if name not in plan.files])
+    _remove(disk, [name for name in matching(LOG, disk.names()) if name not in plan.files])
     _remove(disk, [PREFIX + _PLAN])
 
 

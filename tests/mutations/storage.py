@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.mutations.mutation import of_consensus
+from tests.mutations.mutation import Mutation, of_consensus
 
 JOURNAL = [
     of_consensus(
@@ -348,4 +348,21 @@ FRAMES = [
     ),
 ]
 
-MUTATIONS = [*JOURNAL, *SNAPSHOTS, *FRAMES]
+NAMES = [
+    Mutation(
+        "only-exact-names-are-own-files",
+        "coordinator/consensus/file_names.py",
+        "pattern.fullmatch",
+        "pattern.match",
+        "tests/unit/tools/recovery/test_foreign_files.py",
+    ),
+    Mutation(
+        "a-new-cluster-forgets-the-old-fork",
+        "coordinator/consensus/file_names.py",
+        "|forked|",
+        "|",
+        "tests/unit/tools/recovery/test_foreign_files.py",
+    ),
+]
+
+MUTATIONS = [*JOURNAL, *SNAPSHOTS, *FRAMES, *NAMES]

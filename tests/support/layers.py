@@ -265,7 +265,7 @@ PACKAGES = {
         "grpc coordinator_common coordinator_client.errors coordinator_client.pb",
     ),
     "tools.localcluster": allow(
-        "errors certificates tools.certs server.gateways settings",
+        "errors certificates consensus.file_names tools.certs server.gateways settings",
         "click grpc coordinator_client.pb coordinator_common.files.private "
         "coordinator_common.standard_streams coordinator_common.certificates.tls",
     ),

@@ -55,7 +55,8 @@ def replacing(path: Path, *, mode: int = OWNER_ONLY, durable: bool = True) -> It
 
 def drafts_of(path: Path) -> Iterator[Path]:
     """Yields the temporary files of a path, which are being written, or which a killed process has left behind."""
-    return path.parent.glob(f".{glob.escape(path.name)}.*{SUFFIX}")
+    # Earlier releases chose the eight random characters from all of these.
+    return path.parent.glob(f".{glob.escape(path.name)}.{'[0-9a-z_]' * 8}{SUFFIX}")
 
 
 def put_in_place(file: BinaryIO, path: Path, *, durable: bool = True) -> None:

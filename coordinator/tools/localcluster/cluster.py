@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from coordinator.consensus import file_names
 from coordinator.tools.localcluster import certificates, launch
 from coordinator.tools.localcluster.layout import (
     EXIT_USAGE,
@@ -32,6 +34,11 @@ LOAD_TIMEOUT_S = 180.0
 """How long a node may take until it answers. At the first start, Python compiles all modules."""
 POLL_S = 0.05
 LOG_TAIL_LINES = 5
+_NODE_DATA = re.compile(
+    rf"{file_names.ALL.pattern}|ages|revoked\.json|audit\.log(\.[1-9][0-9]{{0,2}})?"
+    r"|regain-root\.(request|reply)|\.force-new-cluster"
+)
+"""The names of the files that a node writes into its data folder, apart from its log file."""
 
 Spawn = Callable[[Node, Sequence[Node], Launch], tuple[int, str]]
 """A function that starts one node, given all nodes of its cluster. It returns the process's pid and start time."""
@@ -141,10 +148,8 @@ class LocalCluster:
             require_free_ports([node])
             if known is None:
                 self.folder.nodes.append(node)
-            # Delete the node's data. Keep its log file. Also keep subfolders, because they hold the old files that a
-            # recovery has set aside.
             for path in Path(node.data_dir).glob("*"):
-                if path != node.log and not path.is_dir():
+                if _NODE_DATA.fullmatch(path.name) and not path.is_dir():
                     path.unlink()
             if node.name not in self.folder.launch.joined:
                 self.folder.launch.joined.append(node.name)

@@ -11,13 +11,13 @@ import msgspec
 
 from coordinator.consensus import staging
 from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.file_names import DATA, SEGMENT, matching
 from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.journal_end import END
 from coordinator.consensus.member_set import MemberSet
 from coordinator.consensus.recovery import FORKED, check_not_forked
-from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NewerFormat
 from coordinator.settings.core import MIB
@@ -171,7 +171,7 @@ def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
         for path in dict.fromkeys(paths):
             if in_use(path):
                 raise ConfigError(f"the data folder {path} is in use: stop its node first")
-            if path.is_dir() and not _has_data(os.listdir(path)):
+            if path.is_dir() and not matching(DATA, os.listdir(path)):
                 if any(path.glob("*.snapshot")) or any(path.glob("*/identity.json")):
                     raise ConfigError(
                         f"{path} is no data folder: name the backups or folders in it"
@@ -189,10 +189,6 @@ def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
         return damage, plan(copies)
     except OSError as error:
         raise ConfigError(f"can't compare the copies: {error}") from error
-
-
-def _has_data(names: list[str]) -> bool:
-    return any(name.startswith((PREFIX, "snapshot-", "identity.")) for name in names)
 
 
 def _inspect_file(path: Path) -> Report:
@@ -222,7 +218,7 @@ class _Inspection:
         self._report = Report(path=str(path))
 
     def run(self) -> Report:
-        if not _has_data(self._disk.names()):
+        if not matching(DATA, self._disk.names()):
             raise ConfigError(f"{self._path} is not the data folder of a member")
         if staging.activated(self._disk):
             self._report.warnings.append(
@@ -305,7 +301,7 @@ class _Inspection:
 
     def _read_journal(self, identity: Identity | None, *, identity_known: bool) -> None:
         report = self._report
-        names = sorted(name for name in self._disk.names() if name.startswith(PREFIX))
+        names = matching(SEGMENT, self._disk.names())
         segments = tuple(SegmentReport(name, self._disk.size(name)) for name in names)
         try:
             journal = Journal(self._disk, MIB)

@@ -14,6 +14,7 @@ import msgspec
 from coordinator.certificates.revoked_by_cluster import FILE as REVOKED_FILE
 from coordinator.certificates.revoked_by_cluster import read_remembered
 from coordinator.consensus.disk import Disk, replace_file
+from coordinator.consensus.file_names import DATA, matching
 from coordinator.consensus.folder import (
     FORMAT_VERSION,
     Identity,
@@ -22,6 +23,7 @@ from coordinator.consensus.folder import (
     replace_content,
     unusable,
 )
+from coordinator.consensus.folder_ids import FOLDERS
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP
 from coordinator.consensus.member_set import MemberSet, member_set_of
@@ -47,7 +49,6 @@ from coordinator.tools.recovery.stored_state import (
     snapshot_revision_in,
 )
 
-_USED = ("identity.json", "folders.json", "journal-", "snapshot-")
 _BITS_63 = (1 << 63) - 1
 
 
@@ -99,7 +100,8 @@ def restore(
     source = open_snapshot(file) if isinstance(file, Path) else file
     folder = open_for_owner(data_dir) if disk is None else MemberFolder(data_dir, disk)
     try:
-        if any(found.startswith(_USED) for found in folder.disk.names()):
+        names = folder.disk.names()
+        if matching(DATA, names) or FOLDERS in names:
             raise ConfigError(
                 f"the data folder {data_dir} is not empty: name another one, or move its content away"
             )

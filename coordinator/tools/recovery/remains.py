@@ -14,6 +14,7 @@ from typing import Literal
 from coordinator.consensus import journal, staging
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.engine.catching_up import admitted_position
+from coordinator.consensus.file_names import SEGMENT, matching
 from coordinator.consensus.folder import LOCK, Identity, is_alone, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Entry
@@ -21,7 +22,7 @@ from coordinator.consensus.journal_end import END, LOST, EndFile
 from coordinator.consensus.log_checksums import Fingerprint, LogChecksums, fingerprint
 from coordinator.consensus.member_set import MemberSet, read_members
 from coordinator.consensus.recovery import check_not_forked, removed_partners_in
-from coordinator.consensus.segments import PREFIX, SegmentReader
+from coordinator.consensus.segments import SegmentReader
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore, index_in_name
 from coordinator.errors import DamageError, FatalError, NewerFormat
 from coordinator.state import commands
@@ -310,7 +311,7 @@ class Remains:
     def _read_journal(self) -> int:
         """Replays the journal's intact frames (batches of records), and returns the last frame's sequence number."""
         last = 0
-        for name in sorted(name for name in self._disk.names() if name.startswith(PREFIX)):
+        for name in matching(SEGMENT, self._disk.names()):
             for frame, payload in SegmentReader(self._disk, name, None).intact_frames():
                 if frame > last + 1:
                     self.unverified.update(i for i in self.entries if i > self.commit_index)

@@ -7,11 +7,13 @@ from itertools import count
 import pytest
 
 from coordinator.consensus import staging
+from coordinator.consensus.segments import segment_name
 from coordinator.errors import DamageError
 from tests.unit.consensus.faults import Crash, FaultDisk
 
-OLD = {"journal-1": b"old", "journal-2": b"old", "snapshot-5": b"old", "snapshot.new": b"old"}
-NEW = {"journal-1": b"new", "snapshot-5": b"new", "identity.json": b"new"}
+FIRST, SNAPSHOT = segment_name(1), f"snapshot-{5:016x}"
+OLD = dict.fromkeys((FIRST, segment_name(2), SNAPSHOT, "snapshot.new"), b"old")
+NEW = dict.fromkeys((FIRST, SNAPSHOT, "identity.json"), b"new")
 
 
 def prepare() -> FaultDisk:
@@ -23,7 +25,7 @@ def prepare() -> FaultDisk:
         waiting.append(name, content)
         waiting.sync(name)
     assert sorted(waiting.names()) == sorted(NEW)
-    assert waiting.read("journal-1") == b"new" and waiting.size("journal-1") == 3
+    assert waiting.read(FIRST) == b"new" and waiting.size(FIRST) == 3
     return disk
 
 

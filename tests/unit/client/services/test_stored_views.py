@@ -113,15 +113,15 @@ def test_temporary_files_of_killed_programs_are_removed(tmp_path: Path) -> None:
     path = tmp_path / "pay[1].view"
     save(path, VIEW)
     for name, age_s in (
-        (".pay[1].view.old.new", 601),
-        (".pay[1].view.fresh.new", 0),
-        ("x.new", 601),
+        (".pay[1].view.0badcafe.new", 601),
+        (".pay[1].view.00c0ffee.new", 0),
+        (".pay[1].view.x.new", 601),
     ):
         (tmp_path / name).touch()
         began = path.stat().st_mtime - age_s
         os.utime(tmp_path / name, (began, began))
     assert load(path, "pay") == VIEW
-    left = {".pay[1].view.fresh.new", "pay[1].view", "x.new"}
+    left = {".pay[1].view.00c0ffee.new", "pay[1].view", ".pay[1].view.x.new"}
     assert {child.name for child in tmp_path.iterdir()} == left
 
 

@@ -10,8 +10,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from coordinator.certificates import revoked_by_cluster
+from coordinator.consensus.folder_ids import FOLDERS
+from coordinator.consensus.journal_end import END
+from coordinator.consensus.segments import segment_name
+from coordinator.node.health import ages
+from coordinator.server.regain_root import REQUEST
+from coordinator.server.server import AUDIT_LOG
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator.tools.localcluster.layout import EXIT_USAGE, ClusterError, plan_nodes
+from coordinator.tools.recovery.force_flag import RECORD
 from tests.support.ports import find_base_port
 
 
@@ -27,7 +35,7 @@ def without_n1(tmp_path: Path) -> LocalCluster:
     cluster.folder.write()
     for node in cluster.nodes:
         Path(node.data_dir).mkdir()
-        Path(node.data_dir, "data").touch()
+        Path(node.data_dir, "identity.json").touch()
     cluster.forget(1)
     return cluster
 
@@ -36,10 +44,15 @@ def test_join_deletes_only_the_data_of_the_named_node(
     without_n1: LocalCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "n2/before").mkdir()
+    own = [FOLDERS, END, segment_name(1), ages.FILE, revoked_by_cluster.FILE, REQUEST, RECORD]
+    own += [AUDIT_LOG, f"{AUDIT_LOG}.1", f"damaged-snapshot-{7:016x}", "next.plan.json"]
+    foreign = ["log", "snapshot.db", "snapshot-20270104", "audit.log.20270104", "notes.txt"]
+    for name in own + foreign:
+        (tmp_path / "n2" / name).touch()
     with pytest.raises(ClusterError, match="starts no process"):
         without_n1.join(2)
-    assert sorted(path.parent.name for path in tmp_path.glob("*/data")) == ["n1", "n3"]
-    assert (tmp_path / "n2/before").exists()
+    assert sorted(path.parent.name for path in tmp_path.glob("*/identity.json")) == ["n1", "n3"]
+    assert {*os.listdir(tmp_path / "n2")} == {"before", *foreign}
 
 
 @pytest.mark.parametrize(
