@@ -71,6 +71,8 @@ class Call:
 
         If so, the reply reports a known leader, even if this member still counts as stale just after an outage.
         """
+        self._waited = False
+        """Whether this request has blocked already. If it is answered anew, it must not wait a second time."""
         self._parameters = request.query
         self.request = request
         self.caller = caller
@@ -249,7 +251,11 @@ class Call:
         answer = queries.answer(identity, look, revision)
         # After a restore, every answer counts as changed, even if the restore has lowered its index.
         restored = self.node.state.restored_revision if index and not exact_index else 0
-        if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
+        known = (
+            answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0)
+        )
+        if known and not self._waited:
+            self._waited = True
             changed = await self._change(
                 identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else stale_wait_s
             )

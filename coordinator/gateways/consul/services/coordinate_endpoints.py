@@ -46,7 +46,7 @@ class CoordinateEndpoints:
 
     def _directory(self, call: Call) -> Directory:
         members = [member.peer for member in call.node.members()]
-        return Directory(call.catalog, self._system.catalog, members)
+        return Directory(call.catalog, self._system, members)
 
     def _answer(self, document: object, nodes: Listing, keys: Selector, status: int) -> Answer:
         state = self._system.node.state

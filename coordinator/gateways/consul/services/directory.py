@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
+from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -20,6 +21,7 @@ from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of, representative
 from coordinator.naming import split_address
+from coordinator.plugins.interface import User
 from coordinator.state.commands import Selector
 
 
@@ -103,15 +105,14 @@ class Listing(NamedTuple):
 class Directory:
     """The catalog as a user of Consul's API sees it."""
 
-    def __init__(
-        self, visible: UserCatalog, system: UserCatalog, members: Sequence[Peer] = ()
-    ) -> None:
-        """`visible` is the catalog with the user's rights, and `system` is the unrestricted catalog.
+    def __init__(self, visible: UserCatalog, system: User, members: Sequence[Peer] = ()) -> None:
+        """`visible` is the catalog with the user's rights, and `system` has unrestricted access.
 
         Node records are read from `system`, because a user who sees an instance may also see its node.
         """
         self._visible = visible
-        self._system = system
+        self._system = system.catalog
+        self._node = system.node
         self._members = members
 
     def service(
@@ -142,9 +143,7 @@ class Directory:
         if wanted := set(map(str.lower, tags)):
             instances = [i for i in instances if wanted.issubset(map(str.lower, i.tags))]
         records = records_of(self._system, instances)
-        # Changes of node records raise the index only while a listed instance has such a record. The index does not
-        # fall when the last of those records is deleted, because the same write also changes the node's instances.
-        index = max(self._visible.changed_at(service), self._nodes_changed_at(records))
+        index = self._index(visible.changed_at(service), instances, bool(records))
         return Listing(instances, records, index, (keys_of(service), keys_of(NODES)))
 
     def node(self, name: str, caller: str = "") -> Listing:
@@ -200,11 +199,22 @@ class Directory:
         index = visible.revision
         if not visible.shows(EVERY):
             # The index must not rise with every change of services that the user may not see.
-            index = max(visible.last_change(), self._nodes_changed_at(records))
+            index = self._index(visible.last_change(), instances, bool(records))
         return Listing(instances, records, index, (keys_of(EVERY),))
 
-    def _nodes_changed_at(self, records: Sized) -> int:
-        return self._system.revision_of(NODES) if records else 0
+    def _index(self, changed: int, instances: Sequence[Instance], has_records: bool) -> int:
+        """Returns the index of a list whose instances last changed at `changed`, counting the records of their nodes.
+
+        While the list shows a record, a change of any record counts. Otherwise only the loss of a record of the listed
+        nodes counts, so that other nodes don't wake the query.
+        """
+        latest = self._system.changed_at(NODES)
+        if latest > changed and not has_records:
+            nodes = {instance.node for instance in instances if instance.interface == INTERFACE}
+            keys = (definition_key(NODES, portable_id(node)) for node in nodes)
+            # The keys can be ahead of the catalog. The index must not include a change that the list doesn't show yet.
+            latest = min(latest, max(map(self._node.state.last_change_of, keys), default=0))
+        return max(changed, latest)
 
     def _servers(self) -> list[Instance]:
         return list(map(_server, self._members)) if self._visible.shows(SERVERS) else []

@@ -166,7 +166,7 @@ class PreparedEndpoints:
         limit, index = call.number("limit"), await call.read(catalog=True)
         query, datacenter = self._resolve(name), call.settings.consul_datacenter
         wanted, members = query.service, [member.peer for member in call.node.members()]
-        listing = Directory(call.catalog, self._system.catalog, members).service(
+        listing = Directory(call.catalog, self._system, members).service(
             wanted.service, calling=True, audience=call.audience
         )
         listing = listing._replace(

@@ -14,6 +14,7 @@ from coordinator.catalog.instances import node_name, portable_service
 from coordinator.catalog.interface import PARTIAL_VIEW
 from coordinator.catalog.reading.audience import CALLERS, Audience
 from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
@@ -110,10 +111,10 @@ async def query(
     `audience` becomes part of the cache key, so it must be the same audience for which `find` selects instances.
     """
 
-    members, near = tuple([member.peer for member in call.node.members()]), near_of(call)
+    members, near = _members(call), near_of(call)
 
     def look() -> Answer:
-        listing = find(Directory(call.catalog, system.catalog, members))
+        listing = find(Directory(call.catalog, system, members))
         if near and listing.instances:
             listing = listing.ordered(Coordinates(system).distances(near))
             listing = listing._replace(keys=(*listing.keys, with_prefix(COORDINATES)))
@@ -129,6 +130,13 @@ async def query(
     partial = not call.catalog.shows(EVERY)
     with nullcontext() if uses is None else using(call, uses):
         response = await call.query(look, catalog=True, cached=True, variant=variant)
+    if members != _members(call):
+        # A change of the members wakes no query, so the answer still has those from before the wait.
+        return await query(call, system, find, render, uses, audience)
     if partial or not call.catalog.shows(EVERY):
         response.headers[PARTIAL_VIEW] = "true"
     return response
+
+
+def _members(call: Call) -> tuple[Peer, ...]:
+    return tuple([member.peer for member in call.node.members()])

@@ -4,10 +4,22 @@ import asyncio
 
 import pytest
 
+from coordinator.consensus.interface import AddLearner
 from coordinator.gateways.consul import blocking
 from coordinator.gateways.consul.blocking import Answer, Queries
-from coordinator.state.commands import Compact, GrantRole, Put, RevokeRole, Write
-from tests.support.waiting import idle, until
+from coordinator.state.commands import (
+    Compact,
+    DeleteRange,
+    GrantRole,
+    Put,
+    RevokeRole,
+    Selector,
+    Write,
+)
+from coordinator.state.model import SYSTEM
+from tests.support.waiting import idle, soon, until
+
+RECORD = b"/services/consul-nodes/instances/host"
 
 
 @pytest.fixture
@@ -32,9 +44,9 @@ def block(consul, monkeypatch):
         waiting.append(None)
         return change(*arguments)
 
-    async def start(path, count=1, index=0, **headers):
+    async def start(path, count=1, index=0, wait="10m", **headers):
         index = index or (await consul.get(path, **headers)).index
-        path += f"{'&' if '?' in path else '?'}index={index}&wait=10m"
+        path += f"{'&' if '?' in path else '?'}index={index}&wait={wait}"
         waiting.clear()
         tasks = [asyncio.create_task(consul.get(path, **headers)) for _ in range(count)]
         await until(lambda: len(waiting) == count)
@@ -181,3 +193,63 @@ async def test_an_index_from_before_a_restore_returns_at_once(consul, block):
     (task,) = await block("kv/a", index=reply.index)
     await consul.put("kv/a", b"2")
     assert (await task).index > reply.index
+
+
+async def register(consul, node, service):
+    body = {"Node": node, "Address": "10.0.0.7", "NodeMeta": {"rack": "a"}}
+    reply = await consul.put("catalog/register", body | {"Service": {"Service": service}})
+    assert reply.status == 200
+
+
+@pytest.mark.parametrize("loss", [DeleteRange(Selector(RECORD)), Put(RECORD, b"no record")])
+@pytest.mark.parametrize("prefix", [b"/services/", b"/services/web/"])
+async def test_the_loss_of_a_record_raises_the_index_of_each_list_with_its_node(
+    consul, block, loss, prefix
+):
+    await register(consul, "host", "web")
+    ann, waiting = await consul.user("ann", prefix), {}
+    for path in (
+        "health/service/web",
+        "health/checks/web?node-meta=rack:a",
+        "catalog/service/web",
+        "catalog/services?node-meta=rack:a",
+        "catalog/nodes",
+        "catalog/node/host",
+        "catalog/node-services/host",
+    ):
+        waiting[path] = await consul.get(path, **ann), *await block(path, **ann)
+    await consul.propose(Write(loss, author=SYSTEM))
+    for path, (before, task) in waiting.items():
+        after = await consul.get(path, **ann)
+        assert after.index > before.index and b"rack" not in after.body, path
+        assert ((await task).body, (await task).index) == (after.body, after.index), path
+
+
+async def test_a_service_without_records_does_not_change_with_other_nodes(consul):
+    await register(consul, "host", "web")
+    await consul.propose(Write(DeleteRange(Selector(RECORD))))
+    before = (await consul.get("health/service/web")).index
+    await register(consul, "other", "db")
+    assert (await consul.get("health/service/web")).index == before
+    await consul.put("catalog/deregister", {"Node": "other"})
+    assert (await consul.get("health/service/web")).index == before
+
+
+@pytest.mark.parametrize("path", ["kv/a/?keys", "session/list?"])
+async def test_compaction_is_no_news_for_lists_of_keys_and_sessions(consul, path):
+    await consul.put("kv/a/1", b"")
+    await consul.put("session/create")
+    before = (await consul.get(path)).index
+    await consul.put("kv/b", b"")
+    await consul.propose(Compact(consul.node.state.revision))
+    assert (await consul.get(f"{path}&index={before}&wait=1ms")).index == before
+
+
+@pytest.mark.parametrize("wait", ["10m", "200ms"])
+async def test_a_wait_ends_with_the_current_members(consul, block, monkeypatch, wait):
+    (task,) = await block("catalog/nodes", wait=wait)
+    monkeypatch.setattr(Queries, "change", None)  # A second wait would fail.
+    await consul.node.change_members(AddLearner(3, "c", "c:1"), force=False, deadline=soon())
+    if wait == "10m":
+        await register(consul, "host", "web")
+    assert "c" in [node["Node"] for node in (await task).json]
