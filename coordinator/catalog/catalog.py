@@ -150,7 +150,7 @@ class Catalog:
         index, slicer = self._index, TimeSlicer(user)
         existing: list[str] = []
         others: list[str] = []
-        for name in list(index.foreign):
+        for name in sorted(index.foreign):
             names = existing if index.revision_of(name) else others
             if len(names) < FOREIGN_SERVICES_MAX and (shows or self.shows)(name):
                 names.append(name)
@@ -161,7 +161,7 @@ class Catalog:
                 service=name,
                 exists=name in existing,
                 count=len(keys),
-                example=spell_key(next(iter(keys))[:200]),
+                example=spell_key(min(keys)[:200]),
             )
             for name in (sorted(existing) + sorted(others))[:FOREIGN_SERVICES_MAX]
             # The keys and the user's rights are looked up again, because they may have changed while the loop above
@@ -277,7 +277,7 @@ class Catalog:
         return max(self._index.defined_at, self._index.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
-        """Returns the instances at an IP address, which is given as 4 or 16 bytes."""
+        """Returns the instances at an IP address, which is given as 4 or 16 bytes, in order of registration."""
         return self._index.at(packed)
 
     def nodes(self) -> list[str]:
@@ -285,7 +285,7 @@ class Catalog:
         return self._index.nodes()
 
     def on_node(self, node: str) -> tuple[Instance, ...]:
-        """Returns the instances on a machine (`Instance.node`), in no particular order."""
+        """Returns the instances on a machine (`Instance.node`), in order of registration."""
         return self._index.on_node(node)
 
     def record(self, node: str, services: Iterable[str]) -> Instance | None:

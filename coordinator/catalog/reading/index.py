@@ -7,6 +7,7 @@ a service may list *proxies*, such as load balancers, which callers use in place
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from operator import attrgetter
 from time import monotonic
@@ -37,6 +38,7 @@ ABSENT_MAX = 10_000
 """The largest number of nonexistent services for which the revision of the last change is remembered."""
 _PLACE = attrgetter("create_revision", "id")
 """A function that returns the same sort key as `Instance.place`, but is faster because it runs no Python code."""
+_PLACE_AMONG_SERVICES = attrgetter("create_revision", "id", "service")
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -164,17 +166,24 @@ class Index:
         return self.revision_of(name) or max(self.absent.get(name, self._evicted), self.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
-        """Returns the instances at an IP address, given as 4 or 16 bytes."""
-        found = self._addresses.get(packed, {})
-        return tuple(self._services[name].instances[id] for name, id in found)
+        """Returns the instances at an IP address, given as 4 or 16 bytes, in order of registration."""
+        return self._in_order(self._addresses.get(packed, ()))
 
     def nodes(self) -> list[str]:
         """Returns the names of the machines that have an instance, in no particular order."""
         return list(self._nodes)
 
     def on_node(self, node: str) -> tuple[Instance, ...]:
-        """Returns the instances on a machine, in no particular order."""
-        return tuple(self._services[name].instances[id] for name, id in self._nodes.get(node, ()))
+        """Returns the instances on a machine, in order of registration."""
+        return self._in_order(self._nodes.get(node, ()))
+
+    def _in_order(self, pairs: Iterable[tuple[str, str]]) -> tuple[Instance, ...]:
+        """Returns the instances with these service names and ids, in an order that depends only on their keys.
+
+        The order of `pairs` is that in which this index got the keys, which changes when the node restarts.
+        """
+        found = [self._services[name].instances[id] for name, id in pairs]
+        return tuple(sorted(found, key=_PLACE_AMONG_SERVICES))
 
     def instance(self, name: str, id: str) -> Instance | None:
         """Returns one instance, or None."""

@@ -35,6 +35,15 @@ async def test_a_finding_follows_the_keys_and_the_service(gated: Gated) -> None:
     assert await findings(gated, "root") == []
 
 
+async def test_the_findings_do_not_depend_on_the_order_of_the_writes(gated: Gated) -> None:
+    for number in reversed(range(FOREIGN_SERVICES_MAX + 1)):
+        for key in "second", "first":
+            await gated.put(f"/services/s{number:03}/{key}".encode())
+    found = await findings(gated, "root")
+    assert len(found) == FOREIGN_SERVICES_MAX
+    assert all(f"/services/s{n:03}/first" in problem for n, (_, problem) in enumerate(found))
+
+
 async def test_collisions_come_first_of_what_a_user_may_read(gated: Gated) -> None:
     for name in *(f"a{n}" for n in range(FOREIGN_SERVICES_MAX)), "web", "z":
         await gated.put(f"/services/{name}/host:80".encode())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import time
 
 import pytest
@@ -106,6 +107,20 @@ def test_it_equals_one_built_from_all_keys(steps: list[tuple[bytes, bytes | None
                 assert index.revision_of(name) in (0, revision)
                 assert index.revision_of(name) != old_revision
     check(index, keys)
+
+
+def test_the_order_at_an_address_or_on_a_machine_is_that_of_registration() -> None:
+    """A restarted node loads the keys in another order than that in which they were written."""
+    created = {"c/instances/1": 2, "a/instances/1": 3, "b/instances/1": 3, "a/instances/2": 3}
+    keys = [
+        KeyValue(f"/services/{k}".encode(), VALUES[0], at, 4, 1, 0) for k, at in created.items()
+    ]
+    for order in itertools.permutations(keys):
+        index = Index()
+        for kv in order:
+            index.put(kv, 4)
+        for found in index.at(ADDRESSES[0]), index.on_node("ip-10-0-0-1"):
+            assert [f"{each.service}/instances/{each.id}" for each in found] == [*created]
 
 
 def test_lists_are_rebuilt_after_a_state_or_a_result() -> None:

@@ -65,6 +65,20 @@ def test_addresses_point_to_the_names_that_consul_has(last, wanted):
     assert code(answer) == ("NOERROR" if wanted else "REFUSED")
 
 
+def test_an_address_of_two_hosts_points_to_the_older_one_whatever_order_they_were_loaded_in():
+    hosts = [("db", 3), ("worker", 2)]
+    for order in hosts, hosts[::-1]:
+        stock = Stock()
+        for node, created in order:
+            own, id = {"id": "a", "node": node, "node_address": "10.0.0.7"}, f"a@{node}"
+            fields = {"interface": "consul", "node": node, "own": own, "full": {"id": id}}
+            stock.add("web", portable_id(id), "10.0.0.7", created=created, **fields)
+        zone = ConsulZone(make_zone(stock), stock, (b"consul",), "dc1", 0, 0, list)
+        responder = Responder(zone, ServerInfo(1232), ResponseRateLimit(1000))
+        answer = ask(responder, "7.0.0.10.in-addr.arpa.", "PTR")
+        assert texts(answer.answer) == ["PTR worker.node.dc1.consul."]
+
+
 @pytest.mark.parametrize(
     ("address", "wanted"),
     [

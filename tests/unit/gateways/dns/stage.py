@@ -35,10 +35,14 @@ class Stock(Catalog):
         self._ready.set()
 
     def add(self, service: str, id: str, address: str, port: int = 80, **more: Any) -> None:
-        """Adds an instance. In `more`, `state` sets its state, and `guarded` marks it as kept by the guard."""
+        """Adds an instance. In `more`, `state` sets its state, and `guarded` marks it as kept by the guard.
+
+        `created` is the revision of its registration, if that is not the next one.
+        """
         state, guarded = more.pop("state", None), more.pop("guarded", False)
+        created = more.pop("created", 0)
         fields = {"address": address, "port": port} | more
-        self._put(f"/services/{service}/instances/{id}", json.dumps(fields))
+        self._put(f"/services/{service}/instances/{id}", json.dumps(fields), created)
         if state is not None:
             self._put(
                 f"/services/{service}/state/{id}", json.dumps({"state": state, "guarded": guarded})
@@ -48,9 +52,9 @@ class Stock(Catalog):
         """Publishes proxies of a service."""
         self._put(f"/services/{service}/settings", json.dumps({"proxies": proxies}))
 
-    def _put(self, key: str, value: str) -> None:
+    def _put(self, key: str, value: str, created: int = 0) -> None:
         self._revision += 1
-        kv = KeyValue(key.encode(), value.encode(), self._revision, self._revision, 1, 0)
+        kv = KeyValue(key.encode(), value.encode(), created or self._revision, self._revision, 1, 0)
         self._index.put(kv, self._revision)
 
     def remove(self, service: str, id: str) -> None:
