@@ -86,7 +86,10 @@ class Sync:
         self._identity = identity
         self._wanted = wanted
         self.failed: set[str] = set()
-        """The services that are to be removed because a check was critical for too long."""
+        """The services that are to be removed because a check was critical for too long.
+
+        If the agent restarts first, it still removes them, but the cluster records an orderly deregistration.
+        """
         self._marks: dict[str, int] = {}
         """The last known mark (checksum) of each entry in the catalog, by id; see `Pulse.marks`."""
         self._written: dict[str, tuple[Entry, int]] = {}
@@ -101,7 +104,7 @@ class Sync:
         self.lock = asyncio.Lock()
         """The lock that serializes writes, so that an older write can't overwrite a newer one."""
         self.authentication: bool | None = None
-        """Whether the cluster has authentication on, or None before the first successful heartbeat."""
+        """Whether the cluster has authentication on, or None if the replies to heartbeats don't tell."""
         self._accounts_revision = 0
         self.accounts_changed_at_s = 0.0
         """When the agent last heard of a change of users, roles or tokens."""
@@ -211,7 +214,11 @@ class Sync:
             pulse = msgspec.json.decode(body, type=protocol.Pulse)
         except (ConsulError, msgspec.DecodeError) as error:
             if isinstance(error, ConsulError) and error.code == 403:
+                self.authentication = True
                 await self._wanted.note_authentication(off=False)
+            elif isinstance(error, ConsulError) and error.code == CONFLICT:
+                # While another agent has the name, no heartbeat would show that authentication was turned on.
+                self.authentication = self.authentication or None
             self._nodes.down = isinstance(error, Unavailable)
             kind = "no node can be reached" if self._nodes.down else str(error)
             if kind != self._trouble:

@@ -73,6 +73,13 @@ MUTATIONS = [
         "test_config.py::test_a_remembered_check_runs_no_script",
     ),
     of(
+        "learns-of-authentication-from-a-refusal",
+        "agent/sync",
+        "self.authentication = True",
+        "pass",
+        "test_host.py::test_a_refused_heartbeat_shows_that_authentication_is_on",
+    ),
+    of(
         "one-agent-for-a-name",
         "gateways/consul/services/hosts",
         "if own.agent and not is_lost(record):",

@@ -258,6 +258,44 @@ async def test_two_agents_cannot_have_one_name(consul, agent, tmp_path):
         assert (await consul.get("catalog/node/db1")).json["Node"]["ID"] == first
 
 
+@pytest.mark.parametrize(
+    "acl",
+    [
+        pytest.param({}, marks=pytest.mark.ci),
+        pytest.param({"enabled": True}, marks=pytest.mark.full),
+        pytest.param({"enabled": True, "default_policy": "deny"}, marks=pytest.mark.full),
+    ],
+)
+async def test_a_refused_heartbeat_shows_that_authentication_is_on(consul, agent, acl):
+    agent.write("web", service=WEB, acl=acl)
+    async with agent.running():
+        root = await consul.user("root")
+        await until(lambda: not agent.host.sync.connected)
+        for path in "reload", "service/deregister/web", "check/fail/service:web", "token/agent":
+            assert (await agent.put(f"agent/{path}")).status == 403
+        assert (await agent.get("catalog/services", **root)).status == 200
+        token = {"Token": root["X_Consul_Token"]}
+        assert (await agent.put("agent/token/agent", token, **root)).status == 200
+        await until(lambda: agent.host.sync.connected)
+
+
+@pytest.mark.full
+async def test_an_agent_that_has_lost_its_name_does_not_take_authentication_for_off(
+    consul, cable, tmp_path
+):
+    first, second = Agent(tmp_path / "first", cable.port), Agent(tmp_path / "second", consul.port)
+    async with first.running():
+        await cable.cut()
+        root = await consul.user("root")
+        first.host.tokens["agent"] = root["X_Consul_Token"]
+        second.write("acl", acl={"tokens": {"agent": root["X_Consul_Token"]}})
+        async with second.running():
+            await until(lambda: second.host.sync.joined)
+            await cable.connect()
+            await until(lambda: not first.host.nodes.down)
+            assert (await first.put("agent/reload")).status == 403
+
+
 @pytest.mark.ci
 async def test_the_guard_marks_the_instances_when_most_hosts_vanish(consul, tmp_path):
     def instances():
