@@ -7,11 +7,13 @@ instance.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 
 import structlog
 
-from coordinator.catalog.health import is_lost
+from coordinator.catalog.encoding import checks_prefix
+from coordinator.catalog.health import HOST_CHECK, is_lost
 from coordinator.catalog.instances import NODES, ROOT, SETTINGS, Instance
 from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.writing.guard import Rule, read_rule
@@ -25,28 +27,45 @@ log = structlog.get_logger()
 
 
 class LostHosts:
-    """The hosts that this node has seen fail."""
+    """The hosts that have failed, and how long ago."""
 
     def __init__(self, node: Node, catalog: CheckedServices, settings: Settings) -> None:
         limits, window_ms = settings.limits, settings.timing.guard_window_ms
         self._rule = Rule(limits.guard_share_percent, window_ms, limits.guard_instances_min)
         self._node = node
         self._catalog = catalog
-        self._lost_at: dict[str, float] = {}
+        self._lost_at: dict[str, int] = {}
+        """The revision at which each failed host was lost.
+
+        It is 0 if that revision was compacted before this node read it. Such a host counts as lost long ago.
+        """
         self._guarded: dict[str, set[str]] = {}
         """Maps each service to the hosts on which its instances are guarded."""
         self._counted_at = float("-inf")
         self._reviewed: set[str] = set()
         """The services for which `note` has already requested new checks since the last loss of a host."""
 
-    def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
+    def read(self) -> None:
+        """Finds the lost hosts in the catalog, after a start or after changes were missed."""
+        self._lost_at = {
+            record.node: self._revision_of_loss(record) or self._lost_at.get(record.node, 0)
+            for record in filter(is_lost, self._catalog.service(NODES))
+        }
+        self._guarded.clear()
+        self._reviewed.clear()
+
+    def _revision_of_loss(self, record: Instance) -> int:
+        key = checks_prefix(NODES, record.id) + HOST_CHECK.encode()
+        return self._node.state.last_change_of(key)
+
+    def note(self, changed: Instance) -> Iterator[tuple[str, str]]:
         """Records a change in the catalog, and returns the service and id of each instance to check again.
 
         Hosts are lost one after another, so the first losses are too few to trigger the guard. Once any instance is
         marked as guarded, the service's instances that were lost earlier need the mark too.
         """
         if changed.service == NODES:
-            self._note_host(changed, now_s)
+            self._note_host(changed)
         elif self._lost_at and changed.service not in self._reviewed and _is_marked(changed):
             self._reviewed.add(changed.service)
             log.warning(
@@ -56,12 +75,12 @@ class LostHosts:
             return ((i.service, i.id) for i in lost if not _is_marked(i))
         return iter(())
 
-    def _note_host(self, changed: Instance, now_s: float) -> None:
+    def _note_host(self, changed: Instance) -> None:
         record = self._catalog.instance(NODES, changed.id)
         if record is None or not is_lost(record):
             self._lost_at.pop(changed.node, None)
         elif changed.node not in self._lost_at:
-            self._lost_at[changed.node] = now_s
+            self._lost_at[changed.node] = self._revision_of_loss(record)
             self._guarded.clear()
             self._reviewed.clear()
 
@@ -72,15 +91,19 @@ class LostHosts:
         if now_s - self._counted_at > RECOUNT_S:
             self._guarded, self._counted_at = {}, now_s
         if instance.service not in self._guarded:
-            self._guarded[instance.service] = self._count(instance.service, now_s)
+            self._guarded[instance.service] = self._count(instance.service)
         return instance.node in self._guarded[instance.service]
 
-    def _count(self, service: str, now_s: float) -> set[str]:
+    def _lost_for_ms(self, host: str) -> float:
+        if (revision := self._lost_at.get(host)) is None:
+            return 0
+        return self._node.ages.age_ms(revision) if revision else math.inf
+
+    def _count(self, service: str) -> set[str]:
         settings = self._node.state.get(ROOT + f"{service}/{SETTINGS}".encode())
         rule = read_rule(settings, self._rule)
-        since = now_s - rule.window_ms / 1000
         nodes = (instance.node for instance in self._catalog.service(service))
-        present = [node for node in nodes if self._lost_at.get(node, now_s) > since]
+        present = [node for node in nodes if self._lost_for_ms(node) < rule.window_ms]
         lost = [node for node in present if node in self._lost_at]
         most = len(lost) * 100 > rule.share_percent * len(present)
         return set(lost) if most and len(present) >= rule.instances_min else set()

@@ -157,10 +157,11 @@ class CheckRunner:
                 await subscription.wait()
                 step = subscription.take()
                 if step is None:
+                    self._lost.read()
                     self._all_changed = True
                 else:
                     for change in step.changes:
-                        unmarked = self._lost.note(change.instance, self._loop.time())
+                        unmarked = self._lost.note(change.instance)
                         self._changed.update(dict.fromkeys(unmarked))
                         self._changed[change.instance.service, change.instance.id] = None
                         self._changed.update(self._aliases.concerned(change.instance))

@@ -116,6 +116,9 @@ MUTATIONS: list[Mutation] = [
         "scheduling",
     ),
     of_services(
+        "lost-hosts-outlast-a-restart", "checks/runner", "self._lost.read()", "pass", "lost_hosts"
+    ),
+    of_services(
         "only-a-fresh-failure-removes-an-instance",
         "checks/runner",
         "scheduled.is_overdue(began)",

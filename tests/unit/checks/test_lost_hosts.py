@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from coordinator.catalog.instances import NODES
 from coordinator.gateways.consul.services import hosts
-from coordinator.state.commands import DeleteRange, Put, Selector
+from coordinator.state.commands import Compact, DeleteRange, Put, Selector
 from tests.unit.checks.stage import stage
 
 pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
@@ -70,3 +70,49 @@ async def test_a_host_that_only_runs_between_the_sweeps_stays(on, monkeypatch):
         await switch(on, "b", alive)
     sweeping.cancel()
     assert removed == {"a"}
+
+
+async def restart(on):
+    await on.members.pop().stop()
+    on.start(0)
+    await asyncio.sleep(2)
+
+
+async def miss_changes(on):
+    on.members[0].catalog._subscriptions.reset()
+    await asyncio.sleep(2)
+
+
+async def compact(on):
+    await on.bus.nodes[0].propose(Compact(on.revision()), asyncio.get_running_loop().time() + 5)
+
+
+@pytest.mark.parametrize("compacted", [False, True])
+async def test_after_a_restart_long_dead_hosts_do_not_count(on, compacted):
+    for host in "wxyz":
+        await on.store(NODES, host, serfHealth={"kind": "ttl", "ttl_ms": 10_000})
+        await switch(on, host, True)
+        await on.store("pay", host, host={"kind": "alias", "node": host})
+        await switch(on, host, False)
+    await asyncio.sleep(40)
+    if compacted:
+        await compact(on)
+    await restart(on)
+    assert not spares(on)
+    for host in "abc":
+        await switch(on, host, False)
+    assert spares(on) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("forget", [restart, miss_changes])
+async def test_the_guard_neither_ends_nor_begins_again_at_a_restart(on, forget):
+    for host in "abc":
+        await switch(on, host, False)
+    await asyncio.sleep(15)
+    if forget is miss_changes:
+        await compact(on)
+    await forget(on)
+    assert spares(on) == ["a", "b", "c"]
+    await asyncio.sleep(15)
+    await forget(on)
+    assert not spares(on)
