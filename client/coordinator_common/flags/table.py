@@ -1,7 +1,7 @@
 """All flags of a cluster, ready to be evaluated, as of one revision.
 
 An invalid definition is ignored, and the flag stays as it was. Only a direct write through the key-value API can store
-an invalid definition, since all other interfaces validate it.
+an invalid definition, since all other interfaces validate it. A deleted definition is never used again.
 """
 
 from __future__ import annotations
@@ -25,13 +25,19 @@ PREFIX = ROOT.encode()
 
 
 class Record(Protocol):
-    """Any object with a `key` and a `value`, so that the library and the server can each pass their own type."""
+    """A version of a key. The library and the server can each pass their own type."""
 
     @property
     def key(self) -> bytes: ...
 
     @property
     def value(self) -> bytes: ...
+
+    @property
+    def create_revision(self) -> int: ...
+
+    @property
+    def version(self) -> int: ...
 
 
 RecordT = TypeVar("RecordT", bound=Record)
@@ -57,8 +63,11 @@ class FlagTable(Generic[RecordT]):
                 raise Fault(f"the name {fault}")
             flag = read_flag(key, record.value)
         except Fault as fault:
+            # A reload, or a start from a file, does not show that the key was deleted in between.
+            recreated = self.records.get(key, record).create_revision != record.create_revision
+            changed = self.delete(record.key) if recreated else None
             self.faults[key] = str(fault)
-            return None
+            return changed
         self.faults.pop(key, None)
         before = self.flags.get(key)
         self.records[key] = record
@@ -90,12 +99,14 @@ class FlagTable(Generic[RecordT]):
     def restore(self, name: str, versions: Iterable[RecordT]) -> None:
         """Falls back to the newest valid version, if any, of a flag whose current definition is invalid.
 
-        `versions` are the versions of the flag's key, the newest first.
+        `versions` are the versions of the flag's key, the newest first. The search ends where the key was created.
         """
         for record in versions:
             try:
                 self.flags[name] = read_flag(name, record.value)
             except Fault:
+                if record.version <= 1:
+                    return
                 continue
             self.records[name] = record
             return

@@ -138,7 +138,7 @@ class FlagReader:
         return found
 
     async def _earlier(self, kv: KeyValue, slicer: TimeSlicer) -> Flag | None:
-        """Returns the newest valid definition in the key's history before `kv`. Skips versions already searched."""
+        """Returns the newest valid definition between the key's creation and `kv`. Skips known versions."""
         known = self._known.get(kv.key)
         if (
             known is not None
@@ -156,6 +156,8 @@ class FlagReader:
             if not versions:
                 return None
             for before in versions:
+                if before.create_revision != kv.create_revision:
+                    return None
                 if slicer.due or len(before.value) > QUICK_BYTES:
                     await slicer.pause()
                 if (known := self._known.get(kv.key)) is not None and (
@@ -163,8 +165,7 @@ class FlagReader:
                 ):
                     return known.flag
                 with contextlib.suppress(Fault):
-                    if before.version:
-                        return read_flag(name_of(kv.key), before.value)
+                    return read_flag(name_of(kv.key), before.value)
 
     async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
         """Checks whether the write at `revision` left steps scheduled in a rollout that had been stopped or lowered.

@@ -174,6 +174,17 @@ async def test_the_last_valid_flag_is_not_the_older_one_of_a_file(
         assert [flags.get(name, True) for name in "ab"] == [False, False]
 
 
+async def test_an_invalid_write_brings_no_deleted_flag_back(
+    client: aio.Client, folder: Path
+) -> None:
+    await client.delete("/flags/a")
+    for _ in range(2):
+        await client.put("/flags/a", "{")
+        for view in client.flags(), VIEWS["flags"](client, folder):
+            async with view as flags:
+                assert flags.evaluate("a", False).error == "PARSE_ERROR"
+
+
 async def test_the_age_of_settings_counts_from_the_last_message(
     client: aio.Client, folder: Path
 ) -> None:

@@ -214,7 +214,7 @@ def test_names() -> None:
 
 def kv(name: str, value: Any, revision: int = 1) -> KeyValue:
     content = value if isinstance(value, bytes) else json.dumps(value).encode()
-    return KeyValue(f"/flags/{name}".encode(), content, 1, revision, 1, 0)
+    return KeyValue(f"/flags/{name}".encode(), content, 1, revision, revision, 0)
 
 
 def test_an_invalid_definition_does_not_change_the_flag() -> None:

@@ -112,6 +112,18 @@ async def test_a_faulty_key_is_reported(stage: Stage) -> None:
     assert "fault" not in found and found["definition"]["defaultVariant"] == "on"
 
 
+@pytest.mark.parametrize("cached", [False, True])
+async def test_a_faulty_key_brings_no_deleted_flag_back(stage: Stage, cached: bool) -> None:
+    await stage.write("a", defaultVariant="on")
+    if cached:
+        await stage.evaluate("a")
+    await stage.ask("DELETE", f"{FLAGS}/a")
+    for _ in range(2):
+        await stage.put("/flags/a", "{")
+    for node in range(2):
+        assert (await stage.evaluate("a", node=node)).json["errorCode"] == "PARSE_ERROR"
+
+
 @pytest.mark.ci
 async def test_the_number_of_flags_is_limited(tmp_path: Path) -> None:
     async with open_stage(tmp_path, Limits(), flags_max=2) as stage:
