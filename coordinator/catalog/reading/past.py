@@ -19,7 +19,7 @@ from coordinator.catalog.encoding import (
     is_successor,
     state_key,
 )
-from coordinator.catalog.health import NOT_REPORTED, parse_result
+from coordinator.catalog.health import NOT_REPORTED, parse_result, with_health
 from coordinator.catalog.instances import (
     PASSING,
     Instance,
@@ -85,6 +85,25 @@ def _versions(node: Node, key: bytes, before: int = 0) -> Iterator[Change]:
 def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:
     """Returns the last write or delete of a key before a revision; None if history has none."""
     return next((kv for kv, _ in _versions(node, key, revision)), None)
+
+
+def instance_at(node: Node, service: str, id: str, revision: int) -> Instance | None:
+    """Returns an instance as it was at a revision that history still has; None if it did not exist then."""
+
+    def get(key: bytes) -> KeyValue | None:
+        kv = version_before(node, key, revision + 1)
+        return kv if kv is not None and kv.version else None
+
+    definition = get(definition_key(service, id))
+    if definition is None or (found := parse_instance(service, id, definition, PASSING)) is None:
+        return None
+    state, checks = get(state_key(service, id)), checks_prefix(service, id)
+    results = {
+        name: parse_result(kv)
+        for name in found.check_definitions
+        if (kv := get(checks + name.encode())) is not None
+    }
+    return with_health(found, PASSING if state is None else parse_state(state.value), results)
 
 
 def run_of(

@@ -2,24 +2,30 @@
 
 The status alone does not say whether an instance has failed. Consul's checks and TTL checks are `critical` until they
 first pass, Eureka's clients report DOWN (`critical`) in every orderly stop, and a crashed instance is not listed at
-all. So each node follows the changes of instances. A node that has missed changes goes by the age of a registration.
+all. So each node follows the changes of instances. A node that has missed changes reads the crashes from history, and
+judges a listed instance by the age of its registration.
 """
 
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.encoding import definition_key
 from coordinator.catalog.health import ALIAS
-from coordinator.catalog.instances import Instance
+from coordinator.catalog.instances import DEFINITIONS, Instance, split_key
 from coordinator.catalog.interface import Services
 from coordinator.catalog.reading.departures import fault_of
+from coordinator.catalog.reading.past import instance_at, version_before
 from coordinator.catalog.reading.subscriptions import Change
-from coordinator.state.model import author_and_time
+from coordinator.state.model import SYSTEM, Batch, author_and_time
 from coordinator.state.results import Failure
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.services.reregistration import rank_of
 from coordinator_common.services.service_rules import HEALTHY, OPERATORS_STATUSES
 
@@ -52,6 +58,17 @@ class _Crash(NamedTuple):
     """Whether the program itself reported that it ended with an error."""
 
 
+@dataclass
+class _Crashes:
+    """The recent crashes of a service."""
+
+    after_revision: int
+    """Crashes up to this revision may be missing."""
+    recalled_revision: int = 0
+    """The changes up to this revision were read from history."""
+    found: deque[_Crash] = field(default_factory=lambda: deque(maxlen=CRASHES_MAX))
+
+
 class Failures:
     """The failures of instances that one node knows of."""
 
@@ -61,13 +78,14 @@ class Failures:
         self._now = asyncio.get_running_loop().time
         self._failed_from: dict[tuple[str, str], float] = {}
         """For the service and id of each instance that seems to fail, the time from which it counts as failed."""
-        self._crashes: dict[str, deque[_Crash]] = {}
+        self._crashes: dict[str, _Crashes] = {}
         """The recent crashes of each gated service."""
         self._tallies: dict[str, Tally] = {}
 
     def reset(self) -> None:
-        """Forgets the listed instances, because changes were missed. `read` must follow for each service."""
+        """Forgets everything, because changes were missed. `read` must follow for each service."""
         self._failed_from.clear()
+        self._crashes.clear()
         self._tallies.clear()
 
     def read(self, service: str) -> None:
@@ -79,8 +97,8 @@ class Failures:
                 grace_s = max(_grace_s(each, new=True) - age_s, _grace_s(each, new=False))
                 self._failed_from[service, each.id] = self._now() + grace_s
 
-    def note(self, change: Change, revision: int, *, gated: bool) -> None:
-        """Takes a change into account. `gated` says whether a rollout has a gate on the instance's service."""
+    def note(self, change: Change, revision: int) -> None:
+        """Takes a change into account."""
         before, after, service = change.before, change.after, change.instance.service
         key = service, change.instance.id
         self._tallies.pop(service, None)
@@ -95,27 +113,59 @@ class Failures:
                 new = not (before and before.healthy)
             due = self._now() + _grace_s(after, new=new)
             self._failed_from[key] = min(due, self._failed_from.get(key, due))
-        if gated and (rank := self._rank_on_return(change)):
-            # The program has run since that revision, so it had only lost its connection.
-            crashes = self._crashes.get(service, deque())
-            for each in [each for each in crashes if each.id == key[1] and each.revision > rank]:
-                crashes.remove(each)
-        elif gated and _crashed(change):
-            # Use the time of the change, because a node that catches up sees old changes.
-            batches = self._node.state.batches(revision, 1)
-            if not isinstance(batches, Failure) and batches:
-                crashes = self._crashes.setdefault(service, deque(maxlen=CRASHES_MAX))
-                time_ms = author_and_time(batches[0].stamp)[1]
-                fault = fault_of(change.cause, change.instance.state.status)
-                crashes.append(_Crash(key[1], revision, time_ms, fault == "program_failed"))
+        if (crashes := self._crashes.get(service)) and revision > crashes.recalled_revision:
+            self._note_crash(crashes.found, change, revision)
 
-    def _rank_on_return(self, change: Change) -> int:
+    def _note_crash(self, crashes: deque[_Crash], change: Change, revision: int) -> None:
+        id = change.instance.id
+        if rank := self._rank_on_return(change, revision):
+            # The program has run since that revision, so it had only lost its connection.
+            for each in [each for each in crashes if each.id == id and each.revision > rank]:
+                crashes.remove(each)
+        elif _crashed(change):
+            fault = fault_of(change.cause, change.instance.state.status)
+            crashes.append(_Crash(id, revision, self._time_ms(revision), fault == "program_failed"))
+
+    def _rank_on_return(self, change: Change, revision: int) -> int:
         """Returns the revision of a running program's first registration if the change is its return, or else 0."""
         before, after = change.before, change.after
         if after is None or (before is not None and before.session == after.session):
             return 0
-        kv = self._node.state.get(definition_key(after.service, after.id))
+        kv = version_before(self._node, definition_key(after.service, after.id), revision + 1)
         return rank if kv is not None and (rank := rank_of(kv)) < after.mod_revision else 0
+
+    def _batch(self, revision: int) -> Batch | None:
+        batches = self._node.state.batches(revision, 1)
+        return None if isinstance(batches, Failure) or not batches else batches[0]
+
+    def _time_ms(self, revision: int) -> int:
+        batch = self._batch(revision)
+        return 0 if batch is None else author_and_time(batch.stamp)[1]
+
+    def knows(self, service: str, after_revision: int) -> bool:
+        """Returns whether the crashes after a revision are known. If not, `recall` must precede `health`."""
+        return service in self._crashes and self._crashes[service].after_revision <= after_revision
+
+    async def recall(self, after_revisions: Mapping[str, int]) -> None:
+        """Reads from history the recent crashes of services, each after its revision. `note` adds the later ones."""
+        node, slicer = self._node, TimeSlicer(SYSTEM)
+        recalled = {service: _Crashes(after) for service, after in after_revisions.items()}
+        read = min(after_revisions.values())
+        since_ms = node.clock.now_ms() - CRASH_MS
+        read += bisect_right(range(read + 1, node.state.revision + 1), since_ms, key=self._time_ms)
+        while batch := self._batch(max(read, node.state.compacted_revision) + 1):
+            read = batch.revision
+            for event in batch.events:
+                service, kind, id = split_key(event.key) or ("", "", "")
+                if kind == DEFINITIONS and service in recalled:
+                    before, after = (instance_at(node, service, id, at) for at in (read - 1, read))
+                    if before or after:
+                        change = Change(before, after, event.cause)
+                        self._note_crash(recalled[service].found, change, read)
+                await slicer.step()
+        for crashes in recalled.values():
+            crashes.recalled_revision = read
+        self._crashes |= recalled
 
     def forget(self, service: str) -> None:
         """Drops what is only needed while a service is gated."""
@@ -149,7 +199,7 @@ class Failures:
         tally, since_ms = self.tally(service), self._node.clock.now_ms() - CRASH_MS
         crashes = [
             each
-            for each in self._crashes.get(service, ())
+            for each in self._crashes[service].found
             if each.revision > after_revision and each.time_ms > since_ms
         ]
         # Single crashes happen without any flag, whereas a flag that causes one soon causes another.

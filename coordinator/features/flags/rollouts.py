@@ -174,8 +174,7 @@ class RolloutRunner:
                 else:
                     changed = {each.instance.service for each in step.changes}
                     for each in step.changes:
-                        gated = each.instance.service in self._gated
-                        self._failures.note(each, step.revision, gated=gated)
+                        self._failures.note(each, step.revision)
                 for service in changed:
                     if step is None:
                         self._failures.read(service)
@@ -212,6 +211,7 @@ class RolloutRunner:
             await asyncio.sleep(QUIET_S)
             self._wake.clear()
             names, self._unchecked, slicer = self._unchecked, {}, TimeSlicer(SYSTEM)
+            await self._recall(names)
             async with asyncio.TaskGroup() as changes:
                 for name in names:
                     if slicer.due:
@@ -227,6 +227,23 @@ class RolloutRunner:
                         lambda _: writes.release()
                     )
 
+    def _unknown(self, stored: StoredFlag, rollout: Rollout) -> set[str]:
+        """Returns the services in a rollout's gates whose crashes since the flag's last change are not known."""
+        revision = stored.kv.mod_revision
+        return {each for each in _services_of(rollout) if not self._failures.knows(each, revision)}
+
+    async def _recall(self, names: Iterable[str]) -> None:
+        """Reads the crashes that the gates of these flags need and this node has not seen, in one pass over history."""
+        wanted: dict[str, int] = {}
+        for stored, rollout in filter(None, map(self._active.get, names)):
+            revision = stored.kv.mod_revision
+            for service in self._unknown(stored, rollout):
+                wanted[service] = min(revision, wanted.get(service, revision))
+        if wanted and self._services.ready:
+            await self._failures.recall(wanted)
+            for service in wanted.keys() - self._gated.keys():
+                self._failures.forget(service)
+
     def _due_s(self, stored: StoredFlag, rollout: Rollout) -> float:
         """Returns in how many seconds this node should change a rollout."""
         kv, now = self._node.state.get(stored.kv.key), self._loop.time()
@@ -236,7 +253,7 @@ class RolloutRunner:
         later_s = 0.0 if self._node.consensus_status.leader == self._node.member.id else OTHERS_S
         if stored.name in self._lowered:
             return self._read_at[stored.name] + later_s - now
-        if rollout.gates and not self._services.ready:
+        if rollout.gates and (not self._services.ready or self._unknown(stored, rollout)):
             return RETRY_S
         if self._fault(stored, rollout) is not None:
             return self._crossed.setdefault(stored.name, now) + later_s - now
@@ -269,10 +286,11 @@ class RolloutRunner:
 
         `Failures.health` explains `undecided`.
         """
-        if not rollout.percent or not self._services.ready:
+        if not rollout.percent or not self._services.ready or self._unknown(stored, rollout):
             return None
         for gate in rollout.gates:
-            if gate.service is not None and (name := portable_service(gate.service)) in self._gated:
+            if gate.service is not None:
+                name = portable_service(gate.service)
                 health = self._failures.health(name, stored.kv.mod_revision, undecided=undecided)
                 if fault := service_fault(gate, *health):
                     return fault

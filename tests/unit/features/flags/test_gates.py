@@ -6,7 +6,17 @@ import pytest
 from structlog.testing import capture_logs
 
 from coordinator.features.flags import failures, rollouts
-from coordinator.state.commands import Put, SessionClose, SessionExpire, SessionOpen, Txn, Write
+from coordinator.features.flags.reader import FlagReader
+from coordinator.server.tasks import Supervisor
+from coordinator.state.commands import (
+    Compact,
+    Put,
+    SessionClose,
+    SessionExpire,
+    SessionOpen,
+    Txn,
+    Write,
+)
 from coordinator.state.model import SYSTEM
 from tests.eureka.api import registration
 from tests.support.waiting import idle, until
@@ -17,6 +27,10 @@ GATE = {"service": "shop", "healthy_percent_min": 90}
 FLAG = {"variants": {"on": True}, "rollout": {"variant": "on", "percent": 50, "gates": [GATE]}}
 PLACE = {"address": "127.0.0.1", "port": 80}
 SERVICE = {"Name": "shop", "ID": "new", "Port": 80, "Check": {"TTL": "10m"}}
+REGISTER = rollouts.RolloutRunner.register
+ALSO_WITH_RESTARTS = pytest.mark.parametrize(
+    "shop", ["running", pytest.param("restarting", marks=pytest.mark.full)], indirect=True
+)
 
 
 class Shop:
@@ -24,6 +38,17 @@ class Shop:
 
     def __init__(self, consul):
         self.consul = consul
+        self.tasks = None
+        """The tasks of the rollouts' runner, if the test restarts it before each verdict."""
+
+    async def restart(self):
+        if self.tasks is not None:
+            await self.tasks.stop()
+            system = self.consul.hosted.host.acting_as(SYSTEM)
+            runner = rollouts.RolloutRunner(system.node, system.catalog, FlagReader(system.node))
+            self.tasks = Supervisor(self.consul.node)
+            REGISTER(runner, self.tasks)
+            self.tasks.start()
 
     async def put(self, key, value, session=0):
         put = Put(key.encode(), json.dumps(value).encode(), session)
@@ -52,10 +77,12 @@ class Shop:
     async def goes_on(self, status):
         """Waits until the fifth instance has a status (None: is gone), and checks that the rollout survives that."""
         await until(lambda: (self.fifth() and self.fifth().state.status) == status)
+        await self.restart()
         await idle(3 * rollouts.QUIET_S)
         assert not self.reason()
 
     async def stops(self):
+        await self.restart()
         await until(self.reason)
         assert self.reason().startswith("4 of 5")
 
@@ -64,15 +91,21 @@ class Shop:
 
 
 @pytest.fixture
-async def shop():
+async def shop(request, monkeypatch):
+    restarting = getattr(request, "param", "") == "restarting"
+    if restarting:
+        monkeypatch.setattr(rollouts.RolloutRunner, "register", lambda *_: None)
     gateways = "health checks", "HTTP API", "Eureka clients", "feature flags"
     async with serving(gateways=gateways) as consul:
         shop = Shop(consul)
+        shop.tasks = Supervisor(consul.node) if restarting else None
         for id in range(4):
             await shop.put(f"/services/shop/instances/{id}", PLACE)
         await shop.put("/flags/a", FLAG)
         await shop.goes_on(None)
         yield shop
+        if restarting:
+            await shop.tasks.stop()
 
 
 async def test_starting_draining_and_maintenance_are_not_failing(shop):
@@ -165,6 +198,7 @@ async def crash(shop, state="passing", definition=PLACE):
     await shop.consul.propose(SessionExpire(shop.consul.node.consensus_status.term, (session,)))
 
 
+@ALSO_WITH_RESTARTS
 async def test_repeated_crashes_stop_a_rollout_until_it_is_resumed(shop):
     for state in "draining", "passing", "starting":
         await crash(shop, state)
@@ -174,6 +208,7 @@ async def test_repeated_crashes_stop_a_rollout_until_it_is_resumed(shop):
     await shop.goes_on("starting")
 
 
+@ALSO_WITH_RESTARTS
 async def test_programs_that_keep_ending_with_an_error_stop_a_rollout(shop, monkeypatch):
     # The moment in which such a program is listed as critical is usually too short for a gate to see.
     monkeypatch.setattr(failures, "_grace_s", lambda *_, new: 3600)
@@ -199,6 +234,7 @@ async def test_a_step_waits_while_instances_start(shop):
     await until(lambda: shop.rollout()["percent"] == 100)
 
 
+@ALSO_WITH_RESTARTS
 async def test_programs_that_just_exit_neither_stop_nor_delay_a_rollout(shop, monkeypatch):
     steps = {"steps": [{"percent": 100, "after_s": 3600}]}
     await shop.put("/flags/a", FLAG | {"rollout": FLAG["rollout"] | steps})
@@ -210,6 +246,7 @@ async def test_programs_that_just_exit_neither_stop_nor_delay_a_rollout(shop, mo
     await until(lambda: shop.rollout()["percent"] == 100)
 
 
+@ALSO_WITH_RESTARTS
 async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
     for _ in range(2):
         await shop.consul.put("agent/service/register", SERVICE)
@@ -219,6 +256,7 @@ async def test_instances_that_leave_before_they_ever_pass_have_crashed(shop):
     await shop.stops()
 
 
+@ALSO_WITH_RESTARTS
 async def test_a_program_that_returns_after_a_lost_session_has_not_crashed(shop):
     returning = PLACE | {"first_revision": shop.consul.node.state.revision + 1}
     for definition in PLACE, returning, returning:
@@ -226,6 +264,7 @@ async def test_a_program_that_returns_after_a_lost_session_has_not_crashed(shop)
         await shop.goes_on(None)
 
 
+@ALSO_WITH_RESTARTS
 async def test_crashes_that_are_far_apart_stop_nothing(shop, monkeypatch):
     await crash(shop)
     await shop.goes_on(None)
@@ -237,12 +276,24 @@ async def test_crashes_that_are_far_apart_stop_nothing(shop, monkeypatch):
     await shop.goes_on("starting")
 
 
+@ALSO_WITH_RESTARTS
 async def test_restarts_within_the_ttl_are_crashes(shop):
     for _ in range(2):
         session = await start(shop, "starting")
         await shop.goes_on("starting")
         await shop.put("/services/shop/state/new", {"state": "passing"}, session)
     await start(shop, "starting")
+    await shop.stops()
+
+
+@pytest.mark.parametrize("shop", ["restarting"], indirect=True)
+async def test_a_node_that_starts_finds_the_crashes_in_history(shop):
+    await shop.tasks.stop()
+    session = await start(shop, "passing")
+    await shop.consul.propose(Compact(shop.consul.node.state.revision))
+    for _ in range(2):
+        await shop.consul.propose(SessionExpire(shop.consul.node.consensus_status.term, (session,)))
+        session = await start(shop, "starting")
     await shop.stops()
 
 
