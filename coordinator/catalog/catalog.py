@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
-from heapq import nsmallest
+from heapq import nlargest
 from itertools import islice
 from time import monotonic
 
@@ -203,17 +203,19 @@ class Catalog:
         self, dead: Mapping[str, Death], down: Iterable[str]
     ) -> tuple[FailedService, ...]:
         """Like `failed`, but chooses among the given services, up to `FAILED_SERVICES_MAX` of each kind."""
-        since = self._index.down
-        longest = nsmallest(FAILED_SERVICES_MAX, down, since.__getitem__)
+
+        def down_s(name: str) -> float:
+            # The service may have been down before this member started, and is so at least since its last change.
+            unchanged_s = self._node.ages.age_ms(self._index.revision_of(name)) / 1000
+            return max(monotonic() - self._index.down[name], unchanged_s)
+
+        longest = nlargest(FAILED_SERVICES_MAX, down, down_s)
         return (
             *(
                 FailedService(name=self.display_name(name), cause=dead[name].cause)
                 for name in islice(dead, FAILED_SERVICES_MAX)
             ),
-            *(
-                FailedService(name=self.display_name(name), down_s=monotonic() - since[name])
-                for name in longest
-            ),
+            *(FailedService(name=self.display_name(name), down_s=down_s(name)) for name in longest),
         )
 
     def service(self, name: str) -> tuple[Instance, ...]:

@@ -106,6 +106,14 @@ async def test_the_rule(scene, causes, status, expected):
     assert await scene.record() == bool(expected)
 
 
+async def test_a_service_is_down_at_least_since_its_last_change(scene, monkeypatch):
+    await scene.add("web", status="critical")
+    ages_ms = {scene.node.state.revision: 600_000}
+    await scene.add("pay")
+    monkeypatch.setattr(scene.node.ages, "age_ms", ages_ms.__getitem__)
+    assert scene.catalog.failed()[0].down_s == 600
+
+
 @pytest.mark.parametrize(("later_ms", "dead"), [(120_000, True), (120_001, False)])
 def test_old_crashes_do_not_count(later_ms, dead):
     seen = departures.Departures(lambda name: False)
