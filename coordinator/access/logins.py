@@ -102,7 +102,10 @@ class Logins:
         self._key = secrets.token_bytes(32)
         self._remembered: dict[bytes, _Login] = {}
         self._familiar: dict[tuple[str, str], float] = {}
-        """Maps each (user name, client address) that has logged in to the time from which it may skip the queue."""
+        """Maps each (user name, client address) that has logged in to the time from which it may skip the queue.
+
+        A restart forgets these clients and their passwords, so each of them waits in the queue once more.
+        """
         self._verifier = tokens.TokenVerifier(node.clock.now_ms)
         self._nobody = ""
         """A dummy hash that is checked for unknown users, so that their logins take as long as other logins."""

@@ -28,7 +28,8 @@ class Events:
         self._last: dict[str, int] = {}
         """The revision of the last event that each watch has seen, by the watch's `name`.
 
-        If a reload replaces a watch, the new watch continues after that revision.
+        If a reload replaces a watch, the new watch continues after that revision. A restarted agent passes on only the
+        events since its start, so it repeats none.
         """
 
     def of_watch(self, name: str) -> Callable[[Listed], Listed]:

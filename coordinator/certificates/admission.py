@@ -109,7 +109,10 @@ class Admission:
         return bool(self._revoked.ids or self.lists)
 
     def authorities_in_use(self) -> list[Certificate]:
-        """Returns the CAs in the chains of all connections that are open or were opened in the last 24 hours."""
+        """Returns the CAs in the chains of all connections that are open or were opened in the last 24 hours.
+
+        After a restart, a CA is missing until a peer uses it again. That only delays a warning of its expiry.
+        """
         return [each for each, use in self._uses.copy().items() if use.goes_on]
 
     def refusal(self, connection: Connection, *, new: bool) -> str:

@@ -21,7 +21,10 @@ NOTE_PAUSE_S_MAX = 300.0
 
 @dataclass(slots=True, eq=False)
 class ResultCounter:
-    """Counts consecutive failures and successes; the status changes when there are enough of them."""
+    """Counts consecutive failures and successes; the status changes when there are enough of them.
+
+    Only the status outlasts a restart or a move to another node. Counting anew delays a change, and never causes one.
+    """
 
     failures_before_critical: int
     successes_before_passing: int

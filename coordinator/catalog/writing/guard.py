@@ -247,7 +247,8 @@ class _ExpiringSession(msgspec.Struct, frozen=True, gc=False):
 class Guard:
     """Decides which instances outlast their expiring sessions; implements `node.sessions.expiry.ExpiryPolicy`.
 
-    The guard's records of losses are not replicated, and only matter while this node leads.
+    The guard's records of losses are not replicated, and only matter while this node leads. A new leader counts the
+    overdue and the kept instances, but not those that were removed, which the guard did not want to keep.
     """
 
     def __init__(

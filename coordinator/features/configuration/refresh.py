@@ -121,7 +121,10 @@ class Versions:
         return {SHARED} if isinstance(update, Snapshot) else set(services.values())
 
     def note_deleted(self, deleted: Iterable[KeyValue]) -> None:
-        """Takes into account the deletes from before the watch began, which its snapshot does not show."""
+        """Takes into account the deletes from before the watch began, which its snapshot does not show.
+
+        A delete that history has lost still changes the application's version, which each `Record` is compared with.
+        """
         for kv in deleted:
             if (place := place_of(kv.key)) is not None:
                 service = portable_service(place.application)

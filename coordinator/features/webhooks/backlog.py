@@ -43,7 +43,9 @@ class Backlog:
         """`progress` returns how far the delivery has come. A revision above `size_max` bytes is always split."""
         self._webhook = webhook
         self._progress = progress
-        self._size_max = self._limit = size_max
+        self._size_max = size_max
+        self._limit = size_max
+        """The size that the target seems to accept. A node that takes over finds it again, and loses no change."""
         self._changes: deque[Change] = deque()
         self._on_trial = False
         """Whether the limit was doubled, and the target has not accepted a full request since."""
