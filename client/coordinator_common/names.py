@@ -299,7 +299,11 @@ class Names:
 
     def _work(self, lane: _Lane, name: _Name) -> None:
         while True:
-            name.ask()
+            try:
+                name.ask()
+            except BaseException as error:
+                # Tools that block the network in tests raise errors of any kind, which must end only this lookup.
+                name.settle([], socket.EAI_FAIL, repr(error))
             with self._lock:
                 if not lane.queue:
                     lane.threads -= 1

@@ -28,7 +28,7 @@ def answers(monkeypatch):
     given = queue.Queue()
 
     def look_up(host, port):
-        if isinstance(answer := given.get(timeout=60), Exception):
+        if isinstance(answer := given.get(timeout=60), BaseException):
             raise answer
         return [Address(socket.AF_INET, each, port) for each in answer.split()]
 
@@ -90,6 +90,17 @@ def test_names_that_are_known_to_be_slow_delay_no_other(answers, monkeypatch):
         for _ in slow:
             answers.put(NEW)
     wait_until(lambda: all(known.known(host, 1) == prompt for host in slow), 30)
+
+
+@pytest.mark.parametrize("kind", [RuntimeError, AssertionError, pytest.fail.Exception, SystemExit])
+def test_an_unexpected_error_fails_only_its_own_lookup(answers, monkeypatch, kind):
+    monkeypatch.setattr(names, "LOOKUPS_MAX", 1)
+    known = Names()
+    with pytest.raises(NoAddress, match="the network is blocked"):
+        after(kind("the network is blocked"), answers, known)
+    assert after(OLD, answers, known) == OLD
+    assert after(kind("the network is blocked"), answers, known) == OLD
+    assert after(NEW, answers, known) == NEW
 
 
 def test_a_blocking_lookup_needs_no_thread(answers, monkeypatch):
