@@ -31,6 +31,8 @@ class Dialer:
         self, resolver: Resolver, ends_at: float, *, loopback: bool, patient: bool = False
     ) -> None:
         self.ends_at = ends_at
+        self.has_connected = False
+        """Whether a server has accepted a connection, which shows that the link to it works."""
         self.request_was_sent = False
         """Whether a server may have received an HTTP request, which can have side effects."""
         self._resolver, self._patient = resolver, patient
@@ -59,13 +61,13 @@ class Dialer:
                 task.cancel()
             await asyncio.gather(*losers, return_exceptions=True)
 
-    @property
-    def has_connected(self) -> bool:
-        """Whether an attempt has called `commit`."""
-        return self._committed is not None
+    def note_connection(self) -> None:
+        """Records that an attempt has connected."""
+        self.has_connected = True
 
     def commit(self) -> None:
         """Cancels all other attempts. An attempt calls this once connected, so only one address gets the request."""
+        self.note_connection()
         self._committed = asyncio.current_task()
         for task in self._attempts:
             if task is not self._committed:

@@ -7,6 +7,7 @@ import functools
 import os
 import socket
 import ssl
+from collections.abc import Callable
 from pathlib import Path
 
 from grpc_health.v1 import health_pb2
@@ -51,20 +52,29 @@ def _system_authorities() -> bytes:
     return Path(file).read_bytes()
 
 
-async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> str | None:
-    """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect."""
+async def probe_grpc(
+    target: GrpcTarget, address: Address, timeout_s: float, connected: Callable[[], None]
+) -> str | None:
+    """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect.
+
+    Calls `connected` if the server has completed HTTP/2's handshake. gRPC reports no earlier step of a connection.
+    """
     try:
-        return await _ask(target, address, timeout_s, None)
+        return await _ask(target, address, timeout_s, None, connected)
     except ConnectionError:
         # By default, gRPC only trusts its built-in CAs. The system's CAs are only tried after a failure, because gRPC
         # parses them anew for each connection.
         if not target.tls or not (authorities := await asyncio.to_thread(_system_authorities)):
             raise
-    return await _ask(target, address, timeout_s, authorities)
+    return await _ask(target, address, timeout_s, authorities, connected)
 
 
 async def _ask(
-    target: GrpcTarget, address: Address, timeout_s: float, authorities: bytes | None
+    target: GrpcTarget,
+    address: Address,
+    timeout_s: float,
+    authorities: bytes | None,
+    connected: Callable[[], None],
 ) -> str | None:
     import grpc.aio  # Imported late, because it takes 9 MiB, and most nodes run no gRPC check.
 
@@ -94,6 +104,8 @@ async def _ask(
             raise ConnectionError((error.details() or "").rpartition(f"{address}: ")[2]) from error
         return NO_HEALTH_STATUS.get(error.code().name, f"{error.code().name}: {error.details()}")
     finally:
+        if channel.get_state() is grpc.ChannelConnectivity.READY:
+            connected()
         closing = asyncio.ensure_future(channel.close(None))
         await asyncio.shield(closing)
     if response.status == health_pb2.HealthCheckResponse.SERVING:

@@ -28,14 +28,15 @@ Most such targets are dead, so the rate does not grow with their number.
 SEARCH_BURST_S = 10.0
 """Searches may run this far ahead of their rate."""
 CONFIRM_S = 2.0
-"""How long this node waits for other members' probes after its own has timed out, unless the timeout is shorter.
+"""How long this node waits for other members' probes after its own has failed, unless the timeout is shorter.
 
-The wait is short because a hung instance stays healthy until it ends.
+The wait is short because a dead instance stays healthy until it ends, and a member may be silent. A refused connection
+needs the wait too, because a firewall on this node's link can refuse it.
 """
 
 
 class IndirectProbes:
-    """Runs this node's probes, with the help of other members if a target does not answer."""
+    """Runs this node's probes, with the help of other members if it can't connect to a target."""
 
     def __init__(self, node: Node, prober: Prober, warn: Callable[..., None]) -> None:
         self._node = node
@@ -48,7 +49,9 @@ class IndirectProbes:
         self, scheduled: ScheduledCheck, check: Check, began: float, probed: Callable[[bool], None]
     ) -> str | None:
         """Like `Prober.probe`. Calls `probed` when this node's own probe is over, with whether that probe failed."""
-        # If the last run got no answer, the others probe at the same time as this node, which saves a timeout.
+        # A slow target gets its whole timeout if it is unhealthy already, or if another member has just reached it.
+        patient = scheduled.counter.status not in HEALTHY or scheduled.reached_by is not None
+        # If the last run could not connect, the others probe at the same time as this node, which saves a timeout.
         asked = self._ask(scheduled, check, began) if scheduled.unreached else {}
         try:
             failure = await self._prober.probe(check)
@@ -56,8 +59,14 @@ class IndirectProbes:
             scheduled.unreached, scheduled.reached_by = isinstance(failure, Unreached), None
             if scheduled.unreached and not asked and scheduled.failure_decides(began):
                 asked = self._ask(scheduled, check, began)
+            until = self._loop.time() + CONFIRM_S
             while scheduled.unreached and asked:
-                done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
+                wait_s = None if patient else until - self._loop.time()
+                done, _ = await asyncio.wait(
+                    asked, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    break
                 for task in done:
                     member = asked.pop(task)
                     if isinstance(report := task.result(), ProbeReport):

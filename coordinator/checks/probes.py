@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -34,7 +35,11 @@ log = structlog.get_logger()
 
 
 class Unreached(str):
-    """The message of a failure in which the target gave no answer, so that the network may be at fault."""
+    """The message of a failure in which no connection came about, so that the network may be at fault.
+
+    Other members repeat such a probe. They repeat no other, because one lucky answer would hide an instance that fails
+    some of its requests, and a request may have side effects.
+    """
 
     __slots__ = ()
 
@@ -82,39 +87,38 @@ class Prober:
         dialer = new_dialer(ends_at)
         try:
             return await self._probe_awake(check, target, dialer)
-        except Unreachable:
+        except Unreachable as error:
             if target.tls and target.server_name in LOOPBACK_HOSTS and not dialer.request_was_sent:
                 # The expected server name, such as localhost, stands for the target's own machine. So try again, and
                 # accept a certificate that was issued for that machine's address.
                 by_address = replace(target, server_name="")
                 with suppress(Unreachable):
                     return await self._probe_awake(check, by_address, new_dialer(dialer.ends_at))
+            if dialer.has_connected and not isinstance(error, Outside):
+                return str(error)
             raise
 
     async def _probe_awake(self, check: Check, target: Target, dialer: Dialer) -> str | None:
-        # Other members repeat an `Unreached` probe, but must not repeat the side effects of a request that has arrived.
-        has_effects = isinstance(target, HttpTarget) and target.method not in ("GET", "HEAD")
         try:
             return await self._probe_target(check, target, dialer)
         except TimeoutError:
             if asyncio.get_running_loop().time() > dialer.ends_at + LATE_S:
                 raise NotRun("this node hung") from None
             failure = f"no answer within {check.timeout_s:g} s"
-            return failure if has_effects and dialer.has_connected else Unreached(failure)
-        except Unreachable as error:
-            if has_effects and dialer.request_was_sent:
-                return str(error)
-            raise
+            return failure if dialer.has_connected else Unreached(failure)
 
     async def _probe_target(self, check: Check, target: Target, dialer: Dialer) -> str | None:
+        connected = dialer.note_connection
         match target:
             case HttpTarget():
                 return await self._http.probe(target, dialer)
             case GrpcTarget():
-                attempt = partial(probe_grpc, target, timeout_s=check.timeout_s)
+                attempt = partial(
+                    probe_grpc, target, timeout_s=check.timeout_s, connected=connected
+                )
                 return await dialer.dial(target.host, target.port, attempt)
             case TcpTarget(tls=True):
-                await dialer.dial(target.host, target.port, partial(probe_tls, target))
+                await dialer.dial(target.host, target.port, partial(probe_tls, target, connected))
             case TcpTarget():
                 await dialer.dial(target.host, target.port, probe_tcp)
         return None
@@ -130,13 +134,14 @@ def one_line(text: str) -> str:
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 
-async def probe_tls(target: TcpTarget, address: Address) -> None:
+async def probe_tls(target: TcpTarget, connected: Callable[[], None], address: Address) -> None:
     """Makes a TLS handshake. Raises Unreachable if that fails, and OSError if it can't connect."""
     loop, name = asyncio.get_running_loop(), certified_name(target)
     context = await client_context(verify=target.tls_verify, http=False, legacy=True)
     with socket.socket(address.family, socket.SOCK_STREAM) as connection:
         connection.setblocking(False)
         await loop.sock_connect(connection, address.sockaddr)
+        connected()
         try:
             transport, _ = await loop.create_connection(
                 asyncio.Protocol, sock=connection, ssl=context, server_hostname=name

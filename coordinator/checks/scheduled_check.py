@@ -101,9 +101,9 @@ class ScheduledCheck:
         self.unresponsive = False
         """Whether this node's last probe failed, and took long to do so."""
         self.unreached = False
-        """Whether this node's last probe got no answer."""
+        """Whether this node's last probe could not connect."""
         self.reached_by: str | None = None
-        """The name of the member that got an answer instead."""
+        """The name of the member that reached the target instead."""
         self.searches = 0
         """Counts the searches for such a member, so that the members take turns; see `indirect.py`."""
         self.settled = False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import gc
 import os
@@ -13,13 +14,15 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coordinator.checks.grpc_probe import probe_grpc
+from coordinator.checks.probes import Unreached
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator_common.services.check_definitions import GrpcTarget
+from tests.unit.checks.probing import probe, prober
 
 
 async def ask(port: int, service: str = "", tls: bool = False) -> str | None:
     (address,) = await Resolver(AllowedNetworks(())).resolve("127.0.0.1", port)
-    return await probe_grpc(GrpcTarget("127.0.0.1", port, service, tls), address, 5.0)
+    return await probe_grpc(GrpcTarget("127.0.0.1", port, service, tls), address, 5.0, lambda: None)
 
 
 async def test_the_status_of_the_health_service() -> None:
@@ -59,6 +62,29 @@ async def test_an_unknown_status_after_long_metadata() -> None:
         assert await ask(port) == "it says 99"
     finally:
         await server.stop(None)
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+async def test_other_members_repeat_only_a_call_that_did_not_arrive(hangs: bool) -> None:
+    async def check(request: bytes, context: grpc.aio.ServicerContext) -> None:
+        if hangs:
+            await asyncio.Event().wait()
+        await context.abort(grpc.StatusCode.UNAVAILABLE, "overloaded")
+
+    server = grpc.aio.server()
+    methods = {"Check": grpc.unary_unary_rpc_method_handler(check)}
+    server.add_generic_rpc_handlers(
+        (grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods),)
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    async with prober() as made:
+        try:
+            wrong = await probe(made, port, kind="grpc", timeout_ms=1000)
+        finally:
+            await server.stop(None)
+        assert wrong and not isinstance(wrong, Unreached)
+        assert isinstance(await probe(made, port, kind="grpc"), Unreached)
 
 
 async def test_a_lack_of_file_descriptors_is_no_failure_of_the_target() -> None:

@@ -10,6 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from coordinator.checks.http_probe import Warned
+from coordinator.checks.indirect import CONFIRM_S
 from coordinator.checks.probes import Forbidden, NotRun, Unreached
 from coordinator.node.messages import ProbeQuestion, ProbeReport
 from coordinator.node.serving.slots import share_of, slot_of
@@ -18,6 +19,7 @@ from tests.unit.checks.stage import stage
 pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 SILENT, REFUSED = Unreached("no answer"), Unreached("refused")
+NO_ROUTE = Unreached("no route to host")
 TIMEOUT_S, INTERVAL_S, DEAD_PORT = 2, 3, 2
 CHECK = {"kind": "tcp", "interval_ms": INTERVAL_S * 1000}
 faults = pytest.mark.parametrize("fault", [SILENT, REFUSED], ids=str)
@@ -39,7 +41,8 @@ class Network:
         outcome = SILENT if check.target.port == DEAD_PORT else self.outcomes.get(name)
         if outcome and self.first_failure_at is None:
             self.first_failure_at = asyncio.get_running_loop().time()
-        await asyncio.sleep({SILENT: check.timeout_s, REFUSED: 0.01}.get(outcome, self.answer_s))
+        takes_s = {SILENT: check.timeout_s, REFUSED: 0.01, NO_ROUTE: 3}
+        await asyncio.sleep(takes_s.get(outcome, self.answer_s))
         if isinstance(outcome, NotRun):
             raise outcome
         return outcome
@@ -139,8 +142,22 @@ async def test_a_long_timeout_is_not_awaited_twice():
         assert asyncio.get_running_loop().time() - net.first_failure_at < 10 + TIMEOUT_S + 0.3
 
 
+@pytest.mark.parametrize("failures", [1, 2])
+@pytest.mark.parametrize(("fault", "fails_after_s"), [(REFUSED, 0), (NO_ROUTE, 3)], ids=str)
+async def test_a_silent_member_delays_a_quick_failure_only_briefly(fault, fails_after_s, failures):
+    async with network("abc") as net:
+        await net.register(failures_before_critical=failures, interval_ms=10_000, timeout_ms=10_000)
+        net.set("abc", fault)
+        net.on.bus.tap = lambda origin, member, payload: member != 3
+        await net.until("critical", 40)
+        took_s = asyncio.get_running_loop().time() - net.first_failure_at
+        assert took_s < (failures - 1) * 10.5 + fails_after_s + CONFIRM_S + 0.3
+
+
 @pytest.mark.parametrize(
-    ("fault", "answer_s", "changes"), [(SILENT, 1.5, 0), (REFUSED, 8, 0), (SILENT, 8, 2)], ids=str
+    ("fault", "answer_s", "changes"),
+    [(SILENT, 1.5, 0), (REFUSED, 1.5, 0), (SILENT, 8, 2)],
+    ids=str,
 )
 async def test_a_slow_target_behind_one_broken_link_fails_at_most_one_run(fault, answer_s, changes):
     async with network("abc") as net:
@@ -149,6 +166,18 @@ async def test_a_slow_target_behind_one_broken_link_fails_at_most_one_run(fault,
         net.set("a", fault)
         await asyncio.sleep(60)
         assert net.on.status(net.id) == "passing" and net.on.revision() == revision + changes
+
+
+@faults
+async def test_a_member_that_has_reached_a_target_gets_the_whole_timeout(fault):
+    async with network("abc") as net:
+        await net.register(failures_before_critical=1, interval_ms=10_000, timeout_ms=10_000)
+        revision = net.on.revision()
+        net.set("a", fault)
+        await asyncio.sleep(25)
+        net.answer_s = 8
+        await asyncio.sleep(60)
+        assert net.on.status(net.id) == "passing" and net.on.revision() == revision
 
 
 @pytest.mark.parametrize("failure", ["status 500", Forbidden("outside")], ids=str)

@@ -32,17 +32,26 @@ async def test_a_silent_target_times_out(kind: str) -> None:
     async with prober() as made, target(silent=True) as aim:
         wrong = await probe(made, aim.port, kind=kind, timeout_ms=50)
         assert wrong == "no answer within 0.05 s" and aim.asked == 1
-        assert isinstance(wrong, Unreached)
-        await aim.shut()
-        assert isinstance(await probe(made, aim.port, kind=kind), Unreached)
 
 
-async def test_other_members_are_not_to_repeat_a_post_that_has_arrived() -> None:
-    async with prober() as made, target(silent=True) as aim:
-        wrong = await probe(made, aim.port, kind="http", method="POST", timeout_ms=200)
-        assert wrong == "no answer within 0.2 s" and not isinstance(wrong, Unreached)
+@pytest.mark.parametrize("silent", [True, False], ids=["hangs", "closes"])
+@pytest.mark.parametrize(
+    "check",
+    [
+        {"kind": "http"},
+        {"kind": "http", "method": "POST"},
+        {"kind": "http", "tls": True},
+        {"kind": "http", "tls": True, "server_name": "localhost"},
+        {"kind": "tcp", "tls": True},
+    ],
+    ids=str,
+)
+async def test_other_members_repeat_only_a_probe_that_did_not_connect(check, silent) -> None:
+    async with prober() as made, target(silent) as aim:
+        wrong = await probe(made, aim.port, timeout_ms=50, **check)
+        assert wrong and not isinstance(wrong, Unreached)
         await aim.shut()
-        assert isinstance(await probe(made, aim.port, kind="http", method="POST"), Unreached)
+        assert isinstance(await probe(made, aim.port, **check), Unreached)
 
 
 async def test_all_addresses_of_a_host_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
