@@ -182,6 +182,27 @@ MUTATIONS = [
         "tests/unit/gateways/dns/test_zone.py",
     ),
     Mutation(
+        "a-probe-that-connected-is-not-repeated",
+        "coordinator/checks/dialer.py",
+        "self.has_connected = True",
+        "pass",
+        "tests/unit/checks/test_probes.py",
+    ),
+    Mutation(
+        "a-silent-member-delays-a-refusal-only-briefly",
+        "coordinator/checks/indirect.py",
+        "None if patient else until - self._loop.time()",
+        "None",
+        "tests/unit/checks/test_indirect.py",
+    ),
+    Mutation(
+        "an-ejected-instances-error-ends-no-retry",
+        "client/coordinator_client/_async/balanced_http.py",
+        "response.status_code >= 500 and self._balancer",
+        "False and self._balancer",
+        "tests/unit/client/services/test_balancing_rules.py",
+    ),
+    Mutation(
         "the-check-of-a-remote-caller-stays-off-the-loopback",
         "coordinator/checks/dialer.py",
         " if not address.loopback]",

@@ -475,6 +475,11 @@ class Balancer(forks.Checked):
         with self._lock:
             return self._refresh()
 
+    def _is_ejected(self, instance: Instance) -> bool:
+        with self._lock:
+            record = self._records.get(_identity(instance))
+            return record is not None and record.ejected_until > self._clock()
+
     def note(self, instance: Instance, ok: bool | None, cause: str = "") -> None:
         """Records the result of a call. `Call.done` calls this method."""
         with self._lock:

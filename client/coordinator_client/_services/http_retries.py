@@ -14,7 +14,7 @@ from email.utils import parsedate_to_datetime
 
 import httpx
 
-__all__ = ["Attempts", "blames_instance", "never_sent", "retry_after_s"]
+__all__ = ["Attempts", "blames_instance", "never_sent", "retry_after_s", "was_closed"]
 
 IDEMPOTENT = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"})
 """The idempotent methods: RFC 9110, section 9.2.2."""
@@ -75,12 +75,16 @@ class Attempts:
         self._soonest_s = 0.0
         return self._pause(others) if self._count() else None
 
-    def after_refusal(self, retry_after_s: float, others: bool) -> float | None:
-        """Like `after_error`, but for an instance that has answered that it accepts no requests now."""
+    def after_refusal(self, retry_after_s: float | None, others: bool) -> float | None:
+        """Like `after_error`, but for an instance that has answered that it can't serve the request.
+
+        If `retry_after_s` is None, that instance has asked for no pause, and leaves its length to the others.
+        """
         if not self.repeatable:
             return None
-        self._soonest_s = min(self._soonest_s, retry_after_s)
-        pause_s = self._pause(others, self._soonest_s)
+        if retry_after_s is not None:
+            self._soonest_s = min(self._soonest_s, retry_after_s)
+        pause_s = self._pause(others, 0.0 if self._soonest_s == math.inf else self._soonest_s)
         return pause_s if pause_s is not None and self._count() else None
 
     def _pause_for_instance(self) -> float | None:
@@ -148,6 +152,11 @@ def _can_replay(request: httpx.Request) -> bool:
 def never_sent(error: BaseException | None) -> bool:
     """Returns whether the error occurred before the instance could see the request."""
     return isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+
+
+def was_closed(error: httpx.TransportError) -> bool:
+    """Returns whether the instance closed the connection, as working servers do when they recycle it or a worker."""
+    return isinstance(error, httpx.ReadError | httpx.RemoteProtocolError)
 
 
 def _never_begun(error: httpx.TransportError) -> bool:

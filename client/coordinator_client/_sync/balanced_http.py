@@ -23,6 +23,7 @@ from coordinator_client._services.http_retries import (
     blames_instance,
     never_sent,
     retry_after_s,
+    was_closed,
 )
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
@@ -174,14 +175,19 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
                 if exchange is not None and blames_instance(error):
                     failed[exchange.target] = exchange
                 others, news = self._outlook(tried)
+                if exchange is not None and was_closed(error) and self._goes_first(exchange):
+                    others = False
                 wait_s = None if self._closed.is_set() else attempts.after_error(error, others)
                 if wait_s is None:
                     raise
             else:
-                if pause_s is None:
+                if pause_s is not None:
+                    exchange.pause_s = max(PAUSE_S, min(pause_s, PAUSE_S_MAX))
+                    failed[exchange.target] = exchange
+                elif not (
+                    failed.keys() - {exchange.target} and self._fails_as_before(exchange, response)
+                ):
                     return response
-                exchange.pause_s = max(PAUSE_S, min(pause_s, PAUSE_S_MAX))
-                failed[exchange.target] = exchange
                 others, news = self._outlook(tried)
                 wait_s = attempts.after_refusal(pause_s, others)
                 if wait_s is None:
@@ -189,6 +195,18 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
                 response.close()
             if not others and not news.wait(wait_s):
                 tried.clear()
+
+    def _fails_as_before(self, exchange: _Exchange, response: httpx.Response) -> bool:
+        """Returns whether a response is the error of an ejected instance, which does not end the retries."""
+        return response.status_code >= 500 and self._balancer._is_ejected(exchange.call.instance)
+
+    def _goes_first(self, exchange: _Exchange) -> bool:
+        """Returns whether an instance that has closed a connection gets the next attempt, before the untried ones.
+
+        It does so once if all others are avoided, because those may hang, and if a retry remains for them.
+        """
+        alone = self._balancer.instances() == (exchange.call.instance,)
+        return alone and exchange.counts and self._retries > 1
 
     def close(self) -> None:
         """Ends all connections."""

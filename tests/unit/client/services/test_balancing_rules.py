@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 from collections.abc import Iterator
 from dataclasses import replace
@@ -39,6 +40,8 @@ class Service:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop, self.run, self.view = loop, loop.run_until_complete, AioView()
         self.faults: dict[int, str] = {}
+        self.passing_faults: dict[int, list[str]] = {}
+        """The faults of the next attempts at each port."""
         self.reached: list[int] = []
         """The ports of the last request's attempts."""
 
@@ -54,7 +57,11 @@ class Service:
 
     async def answer(self, request: httpx.Request) -> httpx.Response:
         self.reached.append(request.url.port)
-        match self.faults.get(request.url.port, request.url.path[1:]).split("-"):
+        port = request.url.port
+        passing = self.passing_faults.get(port)
+        match (passing.pop(0) if passing else self.faults.get(port, request.url.path[1:])).split(
+            "-"
+        ):
             case ["down"]:
                 raise httpx.ConnectError("refused")
             case ["slow"]:
@@ -181,6 +188,62 @@ def test_a_retry_reaches_an_instance_that_a_bad_path_has_ejected(service: Servic
     (stopped,) = {1, 2} - service.avoided()
     service.faults[stopped] = "down"
     assert service.ask() and service.avoided() == {stopped}
+
+
+def eject_all_but_the_first(service: Service, count: int, **options) -> None:
+    service.start(count, ejection=api.Ejection(pause_s=300, share_max=1), **options)
+    service.faults = dict.fromkeys(range(2, count + 1), "bug")
+    while service.avoided() != service.faults.keys():
+        service.ask()
+
+
+@pytest.mark.parametrize("policy", ["round-robin", "least-outstanding", "hash"])
+@pytest.mark.parametrize(
+    ("count", "faults"),
+    [
+        *itertools.product((2, 3), ("reset", "slow", "down", "busy-0", "busy-1")),
+        *((2, each) for each in ("reset reset", "down down down")),
+    ],
+)
+def test_an_ejected_instances_error_does_not_end_the_retries(service, policy, count, faults):
+    eject_all_but_the_first(service, count, policy=POLICIES[policy]())
+    service.passing_faults[1] = faults.split()
+    assert service.ask()
+
+
+def test_a_closed_connection_is_retried_before_an_ejected_instance_can_hang(service: Service):
+    eject_all_but_the_first(service, 2)
+    service.faults[2], service.passing_faults[1] = "slow", ["reset"]
+    assert service.ask() and service.reached == [1, 1]
+
+
+@pytest.mark.parametrize("retries", [1, 2, 3])
+def test_an_instance_that_always_closes_costs_at_most_one_more_retry(service: Service, retries):
+    eject_all_but_the_first(service, 2, retries=retries)
+    service.faults = {1: "reset"}
+    assert service.ask() and service.reached == [1] * min(retries, 2) + [2]
+
+
+def test_an_ejected_instances_error_does_not_shorten_a_retry_after(service: Service):
+    eject_all_but_the_first(service, 2)
+    service.passing_faults[1], began = ["busy-3"], service.loop.time()
+    assert service.ask() and service.loop.time() >= began + 3
+
+
+@pytest.mark.parametrize(("method", "attempts"), [("GET", 1 + RETRIES), ("POST", 1)])
+def test_a_request_beside_a_dead_instance_soon_gets_the_ejected_ones_error(
+    service: Service, method, attempts
+):
+    eject_all_but_the_first(service, 2)
+    service.faults[1], began = "down", service.loop.time()
+    assert not service.ask(method=method) and service.reached.count(2) == attempts
+    assert service.loop.time() < began + 0.5
+
+
+def test_the_error_of_an_instance_that_is_not_ejected_ends_the_retries(service: Service):
+    service.start(2, policy=api.ZoneFirst("z1"))
+    service.passing_faults[1] = ["reset"]
+    assert not service.ask("bug") and service.reached == [1, 2]
 
 
 def test_a_retry_skips_the_failing_instances_beyond_the_bound(service: Service):
