@@ -32,6 +32,13 @@ MUTATIONS = [
         "if False:",
         ALLOWANCE,
     ),
+    of(
+        "no-session-is-lent-to-number-writes",
+        "node/writes/admission",
+        "in (Way.WORKER_SESSION, Way.REQUEST_SESSION)",
+        "is Way.WORKER_SESSION",
+        f"{TABLE}::test_new_clients_write_at_a_quota_of_sessions_and_take_none",
+    ),
     of("way-out-is-not-traded", "shares/demand", "if size >= 0:", "if True:", ALLOWANCE),
     of(
         "a-refused-write-renews-nothing",

@@ -140,7 +140,7 @@ class WriteAdmission:
                 charges.reservation |= self._check_sessions(described, author)
         except RequestError as error:
             charges.sessions = self._extra_sessions
-            if way_past(error) is Way.WORKER_SESSION:
+            if way_past(error) in (Way.WORKER_SESSION, Way.REQUEST_SESSION):
                 raise
         try:
             if (why := self._no_space()) and needs_space(described, self._state):

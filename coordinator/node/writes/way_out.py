@@ -50,7 +50,11 @@ class Way(enum.Enum):
     WORKER_SESSION = enum.auto()
     """Opens a session that can own claims. It looks like any other, so the limits on the number of sessions hold."""
     REQUEST_SESSION = enum.auto()
-    """Opens the session without which the client library sends no write."""
+    """Opens the session that numbers the library's writes. The limits on the number of sessions hold for it, too.
+
+    The library then writes without a number. A lent session would last as long as its program, and take the place of
+    the next instance that restarts.
+    """
     CHECK_SESSION = enum.auto()
     """Opens the session that owns the result of a TTL check."""
 

@@ -125,7 +125,8 @@ async def test_sessions_beyond_the_quota_are_few_and_serve_only_ways_out():
         await t.limit(user="ann", sessions=1)
 
         def open_extra(n):
-            return run(t.ann, c.SessionOpen(n + 1, 60_000, None, (("purpose", "numbered writes"),)))
+            of_check = (("keep_alive", "by a TTL check of Consul"),)
+            return run(t.ann, c.SessionOpen(n + 1, 60_000, None, of_check))
 
         assert await until_refused(open_extra, OVER) == allowance.EXTRA_SESSIONS_MAX
         await run(t.ann, c.Write(delete(b"/a/1"), c.RequestId(1, 1)))

@@ -157,20 +157,27 @@ async def test_a_report_beyond_the_allowance_does_not_prolong_the_last_one(tmp_p
         assert len(s.renewed) == 2
 
 
-async def test_the_way_out_is_open_after_other_clients_took_the_spare_sessions(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr(allowance, "EXTRA_SESSIONS_MAX", 1)
+async def test_new_clients_write_at_a_quota_of_sessions_and_take_none(tmp_path):
     async with Stage() as s:
         await s.start(tmp_path, {})
-        session = await s.enter_async_context(s.client.session())
-        await quota(user="shop", sessions=1)(s)
-        refused, late = [await s.enter_async_context(s.connect()) for _ in range(2)]
-        with pytest.raises(aio.LimitExceeded):
-            await refused.put("/more", "")
-        assert (await late.delete("/first")).deleted == 1
-        await late.close_session(session.id)
-        assert len([*s.state.sessions_of("shop", 0)]) == 2
+        record_renewals(s)
+        instance = await register(s, "a")
+        worker, writer = [await s.enter_async_context(s.connect()) for _ in range(2)]
+        session = await s.enter_async_context(worker.session())
+        for item in "ab":
+            await s.client.queue("jobs").put(item)
+        held = traces(s)[1]
+        await quota(user="shop", sessions=len(held))(s)
+        await quota(b"/queues/jobs/", keys=2)(s)
+        await writer.put("/more", "")
+        assert (await writer.delete("/first")).deleted == 1
+        await (await worker.queue("jobs").claim(session, 20)).done()
+        await writer.queue("jobs").take(20)
+        assert not await writer.queue("jobs").size() and traces(s)[1] == held
+        await instance.close()
+        await register(s, "a")
+        await writer.close_session(session.id)
+        assert len(traces(s)[1]) == len(held) - 1
 
 
 async def test_a_session_that_ends_between_write_and_renewal_is_replaced(tmp_path):
