@@ -396,6 +396,8 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     origin: str = ""
     """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
     delegated: DelegatedReport | None = None
+    arrived_ms: int | None = None
+    """How many milliseconds ago many clients last connected to the sender at once; None from earlier releases."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

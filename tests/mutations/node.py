@@ -416,6 +416,27 @@ SESSIONS = [
         "load",
     ),
     of_node(
+        "a-wave-of-clients-extends-graces",
+        "sessions/deadlines",
+        "if extensions.arrived_at > self._broke_at(session_id):",
+        "if False:",
+        "extensions",
+    ),
+    of_node(
+        "an-earlier-wave-extends-no-grace",
+        "sessions/deadlines",
+        "if extensions.arrived_at > self._broke_at(session_id):",
+        "if extensions.arrived_at > -math.inf:",
+        "extensions",
+    ),
+    of_node(
+        "a-wave-may-replace-clients-that-just-left",
+        "health/load",
+        "self._fewest = min(self._fewest, clients)",
+        "pass",
+        "extensions",
+    ),
+    of_node(
         "a-stalled-member-takes-no-session-back",
         "sessions/manager",
         "if self._load.just_stalled(self._loop.time()):",

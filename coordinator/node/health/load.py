@@ -29,7 +29,7 @@ PERIODS_MAX = 512
 STORM_CLIENTS_MIN = 100
 """The number of clients that makes a reconnect storm. Fewer clients may all reconnect at once, without jitter."""
 COUNT_S = 1.0
-"""How often the clients are counted, to notice when `STORM_CLIENTS_MIN` of them leave at once."""
+"""How often the clients are counted, to notice when `STORM_CLIENTS_MIN` of them leave or arrive at once."""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
@@ -54,8 +54,10 @@ class Load:
         self._left_at = self._outage_ended_at = -math.inf
         self._ticked_at = math.inf
         self._stall_ended_at = self._counted_at = -math.inf
-        self._counted = 0
-        """The number of clients at `_counted_at`."""
+        self._counted = self._fewest = 0
+        """The number of clients at `_counted_at`, and the lowest number since then or since `arrived_at`."""
+        self.arrived_at = -math.inf
+        """When many clients last connected at once. That is no overload, but they may be a fleet that returns."""
 
     @property
     def spread_ms(self) -> int:
@@ -67,8 +69,11 @@ class Load:
         clients = self.connections()
         if self._counted - clients >= STORM_CLIENTS_MIN:
             self._left_at = now
+        if clients - self._fewest >= STORM_CLIENTS_MIN:
+            self.arrived_at, self._fewest = now, clients
+        self._fewest = min(self._fewest, clients)
         if now - self._counted_at >= COUNT_S:
-            self._counted_at, self._counted = now, clients
+            self._counted_at, self._counted, self._fewest = now, clients, clients
         if self._ticked_at < now:
             if self.backlog() >= BACKLOG_MIN:
                 self._add_lag(self._ticked_at, now)

@@ -17,13 +17,22 @@ from coordinator.node.messages import Progress
 
 def with_load(progress: Progress, load: Load, now: float) -> Progress:
     """Returns the reply of this member to an overload poll."""
-    left_s = now - load.left_at(now)
     return replace(
         progress,
         overloads=_ages(load.overloads(now), now),
         lags=_ages(load.lags(now), now),
-        left_ms=None if left_s == math.inf else round(1000 * left_s),
+        left_ms=_age_ms(load.left_at(now), now),
+        arrived_ms=_age_ms(load.arrived_at, now),
     )
+
+
+def _age_ms(moment: float, now: float) -> int | None:
+    return None if moment == -math.inf else round(1000 * (now - moment))
+
+
+def moment_of(age_ms: int | None, now: float) -> float:
+    """Converts an age in a reply to a time on this member's clock, or to minus infinity if the reply has none."""
+    return -math.inf if age_ms is None else now - max(age_ms, 0) / 1000
 
 
 def _ages(periods: Iterable[Period], now: float) -> tuple[tuple[int, int], ...]:

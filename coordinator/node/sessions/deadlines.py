@@ -25,6 +25,7 @@ from coordinator.node.health.load import Load
 from coordinator.node.sessions.disruptions import (
     FEW_SESSIONS,
     GAP_S_MAX,
+    GREETING_S,
     RECONNECTS_S_MAX,
     Disruptions,
 )
@@ -318,7 +319,10 @@ class Deadlines:
             deadline = self.deadline_of(session)
             deadline += extension.since(deadline - ttl_s)
             latest = min(deadline, end + RECONNECTS_S_MAX)
-            due_at = max(end, min(self.disruptions.reconnecting_until(extension), latest))
+            reconnecting_until = self.disruptions.reconnecting_until(extension)
+            if extensions.arrived_at > self._broke_at(session_id):
+                reconnecting_until = max(reconnecting_until, end + GREETING_S)
+            due_at = max(end, min(reconnecting_until, latest))
         until = self.disruptions.awaited_until(self.ends[session_id], ttl_s, due_at, extension)
         until = max(until, due_at)
         return until if until > end else -math.inf

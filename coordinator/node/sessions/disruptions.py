@@ -51,6 +51,11 @@ FEW_STREAMS = 20
 RECONNECT_S = 0.005
 RECONNECTS_S_MAX = 10.0
 """Each further broken stream delays the end of their graces by `RECONNECT_S`, up to this total."""
+GREETING_S = 5.0
+"""If many clients connect after those streams broke, their graces are longer by this time, once.
+
+A new connection needs several round trips and some CPU time before its first keep-alive shows whose it is.
+"""
 FEW_SESSIONS = 2
 """The leader infers a disruption only if more than this number of sessions are late."""
 LATE_SHARE = 0.6

@@ -85,6 +85,8 @@ class Report(NamedTuple):
 
     The leader may not have been told about renewals before this time.
     """
+    arrived_at: float = -math.inf
+    """The last time at which many clients connected to the member at once."""
 
 
 class Extension(NamedTuple):
@@ -112,6 +114,8 @@ class Extensions:
         """`reports` must have an entry for each member."""
         self._reports = reports
         self._now = now
+        self.arrived_at = max(each.arrived_at for each in reports.values())
+        """The last time at which many clients connected to any member at once."""
         followers = [reports[id] for id in voters if id != leader]
         working = [each.lags for each in followers if each.left_at < math.inf]
         spare = len(working) - len(voters) // 2

@@ -15,7 +15,7 @@ from collections.abc import Callable
 
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
-from coordinator.node.health.load_reports import periods_of
+from coordinator.node.health.load_reports import moment_of, periods_of
 from coordinator.node.messages import Progress, ProgressQuestion, encode_message
 from coordinator.node.sessions.extensions import Extensions, Report
 
@@ -65,7 +65,11 @@ class OverloadPoll:
         now, load, members = self._loop.time(), self._load, self._consensus.members
         reports = {peer.id: self._report_of(peer.id, now) for peer in members}
         reports[self._member_id] = Report(
-            load.overloads(now), load.lags(now), load.left_at(now), self._restarted_at
+            load.overloads(now),
+            load.lags(now),
+            load.left_at(now),
+            self._restarted_at,
+            load.arrived_at,
         )
         return Extensions(
             reports, self._member_id, [peer.id for peer in members if peer.voter], now
@@ -105,9 +109,10 @@ class OverloadPoll:
         self._reported[member] = Report(
             overloads,
             overloads if message.lags is None else periods_of(message.lags, now),
-            -math.inf if message.left_ms is None else now - max(message.left_ms, 0) / 1000,
+            moment_of(message.left_ms, now),
             # Members of earlier releases never report which sessions were renewed through them.
             math.inf if message.lags is None else -math.inf,
+            moment_of(message.arrived_ms, now),
         )
         self._asked_at.pop(member, None)
         if message.number == self._number:

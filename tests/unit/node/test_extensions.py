@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ import pytest
 
 from coordinator.node.health import load
 from coordinator.node.messages import Progress, decode_message, encode_message
+from coordinator.node.sessions.disruptions import GREETING_S
 from coordinator.node.sessions.extensions import UNSURE_S_MAX
 from coordinator.state.commands import SessionOpen
 from coordinator_common.diagnosis.rules import diagnose
@@ -20,7 +22,7 @@ from tests.support.waiting import soon, until
 
 pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
-TTL_S = 2.0
+TTL_S, GRACE_S = 2.0, 0.5
 WINDOW_S = 6.0
 ON_TIME, UNSURE, POSTPONED = (
     pytest.approx(TTL_S + delay_s, abs=0.2) for delay_s in (0, UNSURE_S_MAX, WINDOW_S)
@@ -47,6 +49,16 @@ def queues(bus: Bus, node: int) -> None:
 
 async def renew(bus: Bus, node: int) -> None:
     await bus.nodes[node].keep_alive([7], soon())
+
+
+async def break_streams(bus: Bus, count: int, ttl_s: int = 20) -> None:
+    """Opens sessions with a grace, from the id 10 on, and breaks their streams at node 1."""
+    ids = range(10, 10 + count)
+    for session in ids:
+        await bus.nodes[1].propose(SessionOpen(session, 1000 * ttl_s, int(1000 * GRACE_S)), soon())
+    renewals = await bus.nodes[1].keep_alive(ids, soon(), [0] * count)
+    for session, renewal in zip(ids, renewals, strict=True):
+        bus.nodes[1].connection_lost({session: renewal.attachment})
 
 
 async def lifetime_s(bus: Bus, session: int = 7) -> float:
@@ -126,14 +138,48 @@ async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble
 async def test_a_client_whose_stream_broke_may_try_another_member(
     bus: Bus, trouble, count, delay_s
 ):
-    ids = range(10, 10 + count)
-    for session in ids:
-        await bus.nodes[1].propose(SessionOpen(session, 20_000, 500), soon())
-    renewals = await bus.nodes[1].keep_alive(ids, soon(), [0] * count)
+    await break_streams(bus, count)
     trouble(bus, 2)
-    for session, renewal in zip(ids, renewals, strict=True):
-        bus.nodes[1].connection_lost({session: renewal.attachment})
-    assert await lifetime_s(bus, 10) == pytest.approx(0.5 + delay_s, abs=0.2)
+    assert await lifetime_s(bus, 10) == pytest.approx(GRACE_S + delay_s, abs=0.2)
+
+
+def connect(bus: Bus, node: int, count: int) -> None:
+    bus.nodes[node].load.connections = lambda: count
+
+
+@pytest.mark.parametrize("node", [0, 1, 2])
+@pytest.mark.parametrize("phase_s", [0, 0.3, 0.6, 0.9])
+async def test_the_leader_waits_for_a_fleet_that_has_connected_again(bus: Bus, node, phase_s):
+    """The phase is that of the second in which a member counts its clients."""
+    connect(bus, node, 300)
+    await asyncio.sleep(2 + phase_s)
+    await break_streams(bus, 40)
+    connect(bus, node, 0)
+    await asyncio.sleep(0.25)
+    connect(bus, node, 300)
+    await asyncio.sleep(GREETING_S)
+    renewals = await bus.nodes[1].keep_alive(range(10, 50), soon(), [0] * 40)
+    assert all(each.attachment for each in renewals)
+
+
+@pytest.mark.parametrize(
+    ("broken", "ttl_s", "waves", "expected_s"),
+    [
+        pytest.param(1, 20, "always", GRACE_S, id="a single crash"),
+        pytest.param(40, 20, "before", GRACE_S, id="a mass crash after a wave"),
+        pytest.param(40, 20, "always", GRACE_S + GREETING_S, id="a mass crash"),
+        pytest.param(40, 3, "always", 3, id="a short TTL"),
+    ],
+)
+async def test_waves_of_clients_extend_once_only_the_graces_of_a_disruption(
+    bus: Bus, broken, ttl_s, waves, expected_s
+):
+    connect(bus, 2, 300)
+    await asyncio.sleep(0.25)
+    await break_streams(bus, broken, ttl_s)
+    if waves == "always":
+        bus.nodes[2].load.connections = itertools.count(400, 100).__next__
+    assert await lifetime_s(bus, 10) == pytest.approx(expected_s, abs=0.2)
 
 
 @pytest.mark.parametrize(("node", "expected"), [(1, POSTPONED), (0, ON_TIME)])
