@@ -52,6 +52,12 @@ def test_all_instances_of_a_watched_service_are_killed(page, nodes):
             program.kill()
         find_red(page, "down")  # The guard keeps the instances.
         find_red(page, "dead").get_by_text("Affects billing, shop").wait_for()
+        # The second reply is awaited, because the page has drawn the first one by then.
+        for _ in range(2):
+            with page.expect_response("**/cluster/findings") as findings:
+                pass
+        assert "payments" in findings.value.text()
+        assert page.get_by_role("main").inner_text().count("payments") == 1
         check_view(page, "dead-landing")
 
         page.goto("/#/graph")

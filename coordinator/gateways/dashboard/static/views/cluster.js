@@ -12,6 +12,8 @@ import { FailedServices } from "../services/failed.js";
 const ELECTIONS_MAX = 20;
 const FINDINGS_MS = 5000;
 const SEVERITIES = { critical: "bad", warning: "warning", info: "" };
+/** The findings leave this check out, because the panel of failed services shows its results. */
+const SERVICES_CHECK = "services";
 /** The stream reconnects after this much silence. A working node sends a sample each second. */
 const SILENCE_MS = 8000;
 
@@ -144,7 +146,9 @@ export class ClusterView {
   }
 
   #findings() {
-    const { checks = [], findings, failure } = this.diagnosis ?? {};
+    const { failure } = this.diagnosis ?? {};
+    const checks = this.diagnosis?.checks?.filter((check) => check !== SERVICES_CHECK) ?? [];
+    const findings = this.diagnosis?.findings?.filter(({ check }) => check !== SERVICES_CHECK);
     const finding = ({ severity, member, problem, advice }) =>
       h(
         "li",
