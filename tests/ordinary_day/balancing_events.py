@@ -1,10 +1,11 @@
-"""A service has a bad path or loses an instance, and the other requests of its HTTP callers don't suffer."""
+"""A service has a bad path, or a broken or dead instance, and the other requests of its HTTP callers don't suffer."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import cycle
 from random import Random
 from unittest.mock import patch
 
@@ -26,7 +27,9 @@ async def answer(request: web.BaseRequest) -> web.Response:
 
 
 @asynccontextmanager
-async def calling(day: Day, count: int, **options) -> AsyncIterator[tuple[httpx.AsyncClient, dict]]:
+async def calling(
+    day: Day, count: int, answer=answer, **options
+) -> AsyncIterator[tuple[httpx.AsyncClient, dict]]:
     """Registers servers, and yields a caller and the servers by their ports."""
     client, servers = day.clients["bank"], {}
     async with AsyncExitStack() as stack:
@@ -70,6 +73,26 @@ async def crash_beside_an_ejected_instance(day: Day, random: Random) -> None:
         (site,) = servers[await served_by(http)].sites
         await site.stop()
         await served_by(http)
+
+
+@event(SERVICE)
+async def closed_connections_beside_a_broken_instance(day: Day, random: Random) -> None:
+    """One instance answers 500 to everything. The other one now and then recycles a worker, and works otherwise."""
+    recycles = cycle([False])
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if request.transport.get_extra_info("sockname")[1] == min(servers):
+            return web.Response(status=500)
+        if next(recycles):
+            request.transport.abort()
+        return web.Response()
+
+    async with calling(day, 2, answer, ejection=balancing.Ejection(pause_s=300)) as (http, servers):
+        for _ in range(2 * balancing.Ejection.failures):
+            await http.get("/")
+        recycles = cycle([True, *[False] * random.randint(2, 5)])
+        statuses = {(await http.get("/")).status_code for _ in range(15)}
+        day.judge.require(statuses == {200}, "a caller got an ejected instance's error", statuses)
 
 
 @event(SERVICE)

@@ -6,19 +6,23 @@ Usage: python -m tests.ordinary_day.batch_jobs FUNCTION ARGUMENT... Each line of
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import socket
 import ssl
 import sys
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 
 import dns.message
 import h2.connection
 
+from coordinator_client import Tls, aio
+
 JOBS, JOBS_EVERY_S = 250, 4
 LOOKUPS_PER_S = 500
+FLEET_GRACE_S = 3
 NEIGHBOUR = "127.0.0.7"
 SERVING = b"\0\0\0\0\2\x08\1"
 ended = threading.Event()
@@ -59,6 +63,35 @@ def short_jobs(port: str, ca_file: str, cert_file: str, key_file: str) -> None:
     asyncio.run(schedule())
 
 
+def fleet(address: str, token: str, service: str, count: str, *files: str) -> None:
+    """Keeps instances registered, each on a connection of its own."""
+    logging.disable(logging.WARNING)  # Each program would report the loss of its node.
+    starts = asyncio.Semaphore(12)
+
+    async def program(port: int, registered: asyncio.Barrier, leave: asyncio.Event) -> None:
+        async with AsyncExitStack() as stack:
+            async with starts:
+                client = aio.connect(address, tls=Tls(*files), token=token, timeout_s=60)
+                await stack.enter_async_context(client)
+                await stack.enter_async_context(
+                    client.register(service, "127.0.0.1", port, disconnect_grace_s=FLEET_GRACE_S)
+                )
+            await registered.wait()
+            await leave.wait()
+
+    async def run() -> None:
+        registered, leave = asyncio.Barrier(int(count) + 1), asyncio.Event()
+        async with asyncio.TaskGroup() as programs:
+            for number in range(int(count)):
+                programs.create_task(program(number + 1, registered, leave))
+            await registered.wait()
+            print("ok", flush=True)
+            await asyncio.to_thread(ended.wait)
+            leave.set()
+
+    asyncio.run(run())
+
+
 def lookups(name: str, *ports: str) -> None:
     """Resolves a name at each node, again and again, from another address of the callers' network."""
     query = dns.message.make_query(name, "A", payload=1232).to_wire()
@@ -80,4 +113,4 @@ def lookups(name: str, *ports: str) -> None:
 
 if __name__ == "__main__":
     threading.Thread(target=lambda: (sys.stdin.readline(), ended.set()), daemon=True).start()
-    {"short_jobs": short_jobs, "lookups": lookups}[sys.argv[1]](*sys.argv[2:])
+    {"short_jobs": short_jobs, "fleet": fleet, "lookups": lookups}[sys.argv[1]](*sys.argv[2:])

@@ -34,6 +34,8 @@ class Event:
     play: Callable[[Day, Random], Awaitable[None]]
     uses: tuple[str, ...] = ()
     """Events that use the same thing, such as a service, take turns. All others overlap."""
+    long_only: bool = False
+    """Whether the event needs so many programs that only the long form of the day has it."""
 
 
 class Day(AsyncExitStack):

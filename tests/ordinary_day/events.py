@@ -35,9 +35,9 @@ CHECK = {"Interval": f"{CHECK_S}s", "DeregisterCriticalServiceAfter": "1m"}
 EVENTS: list[Event] = []
 
 
-def event(*uses: str):
+def event(*uses: str, long_only: bool = False):
     def add(play) -> Event:
-        EVENTS.append(Event(play, uses))
+        EVENTS.append(Event(play, uses, long_only))
         return EVENTS[-1]
 
     return add
@@ -129,7 +129,7 @@ async def lock_holders_die_during_a_rollout(day: Day, random: Random) -> None:
         await asyncio.sleep(after_s)
         day.judge.require(not await is_free(), "a live holder has lost its lock")
         await holder.exit()
-        await day.judge.expect("a dead holder's lock is free", is_free, TTL_S, RESTART, NEW_LEADER)
+        await day.judge.expect("a dead holder's lock is free", is_free, TTL_S, *judge.LATER_EXPIRY)
 
     await asyncio.gather(*map(run, range(0, 40, 2)), *map(die, range(15, 39, 3)))
 

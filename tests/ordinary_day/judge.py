@@ -29,7 +29,11 @@ WRONG_PASSWORDS = "wrong passwords"
 UNTRUSTED_CLIENT = "a client of an untrusted authority"
 DEAD_TARGETS = "many checks that time out"
 SHORT_JOBS = "many TLS handshakes"
+PROXY_RESTART = "the restart of a proxy"
+FULL_QUOTA = "a team at its quota of sessions"
 BROKEN_LINK = "a broken link between two zones"
+LATER_EXPIRY = RESTART, NEW_LEADER, PROXY_RESTART
+"""The triggers after which the sessions of dead programs end later."""
 
 
 class Judge:

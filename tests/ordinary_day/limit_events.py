@@ -1,13 +1,15 @@
-"""A team reaches its quotas, and gets out again without an operator."""
+"""A team reaches its quotas, and goes on without an operator."""
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
 from random import Random
 
 from coordinator_client import aio
 from tests.cluster.registrants import HOST, SETTLE_S
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import event
+from tests.ordinary_day.judge import FULL_QUOTA, RESTART
 from tests.ordinary_day.model import TTL_S
 
 
@@ -32,3 +34,32 @@ async def backlog_at_its_quota(day: Day, random: Random) -> None:
         day.judge.require(b"critical" in found.value, "a broken instance stayed in service")
     for prefix in queue.prefix, results:
         await root.delete_quota(prefix=prefix)
+
+
+@event()
+async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
+    """A team's instances use all its sessions. Its workers write, and then the instances restart in turn."""
+    root, ports = day.clients["root"], range(1, 4)
+
+    async def start(port: int) -> AsyncExitStack:
+        program = await stack.enter_async_context(AsyncExitStack())
+        client = await program.enter_async_context(day.production.connect("shop", token))
+        await program.enter_async_context(client.register("lab", HOST, port, ttl_s=TTL_S))
+        return program
+
+    async with AsyncExitStack() as stack:
+        token = await stack.enter_async_context(day.production.team("lab"))
+        instances = [await start(port) for port in ports]
+        stack.enter_context(day.judge.during(FULL_QUOTA))
+        await root.set_quota(user="lab", sessions=len(ports))
+        for _ in range(random.randint(2, 4)):
+            worker = await stack.enter_async_context(day.production.connect("shop", token))
+            # A write without a number is not repeated if its node stops.
+            with day.judge.call("a worker at its team's quota", RESTART):
+                await worker.put("/lab/last-job", "done")
+        for port, old in zip(ports, instances, strict=True):
+            await old.aclose()
+            await start(port)
+        listed = {each.port for each in await root.instances("lab")}
+        day.judge.require(listed == {*ports}, "a deployment at a quota lost instances", listed)
+        await root.delete_quota(user="lab")

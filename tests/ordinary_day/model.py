@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.ordinary_day.judge import NEW_LEADER, RESTART, Judge
+from tests.ordinary_day.judge import LATER_EXPIRY, NEW_LEADER, RESTART, Judge
 
 TTL_S = 10
 UNHURRIED_TTL_S = 30
@@ -54,10 +54,10 @@ class Model:
         return self._judge.deadline(life.began, life.listed_within_s, RESTART, NEW_LEADER)
 
     def gone_by(self, life: Life) -> float:
-        if life.gone_within_s and self._judge.last(RESTART, NEW_LEADER) >= life.ended - 1:
+        if life.gone_within_s and self._judge.last(*LATER_EXPIRY) >= life.ended - 1:
             # A new leader starts the TTL again, and a stream that a stopping node has ended starts no grace.
             bound_s = max(TTL_S, life.gone_within_s)
-            return self._judge.deadline(life.ended, bound_s, RESTART, NEW_LEADER)
+            return self._judge.deadline(life.ended, bound_s, *LATER_EXPIRY)
         return self._judge.deadline(life.ended, life.gone_within_s)
 
     def listed(self, who: str, service: str, ports: set[int], asked: float) -> None:

@@ -31,6 +31,10 @@ def network() -> Iterator[Callable[..., Link]]:
         async def drop(self) -> None:
             await aside(super().drop())
 
+        def heal(self) -> None:
+            for way in self._there, self._back:
+                loop.call_soon_threadsafe(way.heal)
+
     with closing(asyncio.new_event_loop()) as loop:
         thread = threading.Thread(target=loop.run_forever, daemon=True)
         thread.start()

@@ -36,8 +36,14 @@ WARNINGS = {
 """The triggers during which a check of `doctor` may fail. While a member is stopped, it has to say so."""
 BRIEFLY_DOWN = ("service reports has no", "service shop has no")
 """All instances of these services are critical for a few seconds, as at their start. That must not fire an alert."""
-REAL = ("service printer ", "service workers ", "/queues/shop.backlog/", "/services/shop/")
-"""Events really take all instances of these services away for a long time, and fill the quotas of these prefixes."""
+REAL = (
+    "service printer ",
+    "service workers ",
+    "/queues/shop.backlog/",
+    "/services/shop/",
+    "user lab ",
+)
+"""Events really take these services down for a long time, and fill the quotas of these prefixes and users."""
 
 
 async def read_alerts(day: Day, prometheus: Prometheus) -> None:

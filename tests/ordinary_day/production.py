@@ -9,7 +9,8 @@ import signal
 import sys
 import tempfile
 import tomllib
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,7 @@ SERVICES = {
         "printer",
         "reports",
         "archive",
+        "thumbnails",
     ),
     "bank": (
         "payments",
@@ -156,6 +158,7 @@ class Production(AsyncExitStack):
         for process in self.processes:
             process.source = source
         self.endpoints = [node.client for node in self.nodes]
+        self._commands = asyncio.Lock()
         self.tls: dict[str, Tls] = {}
         self.tokens: dict[str, str] = {}
         self.clients: dict[str, aio.Client] = {}
@@ -189,8 +192,18 @@ class Production(AsyncExitStack):
             names = "ca.pem", f"user-{user}.pem", f"user-{user}.key"
             self.tls[user] = Tls(*(str(copy / name) for name in names))
 
-    def connect(self, user: str) -> aio.Client:
-        return aio.connect(self.endpoints, tls=self.tls[user], timeout_s=SETTLE_S)
+    def connect(self, user: str, token: str | None = None) -> aio.Client:
+        """Connects with a user's certificate. A token takes precedence over that user."""
+        return aio.connect(self.endpoints, tls=self.tls[user], token=token, timeout_s=SETTLE_S)
+
+    @asynccontextmanager
+    async def team(self, name: str) -> AsyncIterator[str]:
+        """Adds a further team for a while, and yields its token. Its application and its service have its name."""
+        admin = self.clients["root"]
+        await self._add_user(name, [f"--app {name}"])
+        yield (await admin.create_api_token(name)).secret
+        await admin.delete_user(name)
+        await admin.delete_role(name)
 
     def session(self, tls: Tls, **connector: Any) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -206,7 +219,10 @@ class Production(AsyncExitStack):
 
     async def coordctl(self, *words: str) -> str:
         """Runs a command as the administrator, and returns its output."""
-        done = await asyncio.to_thread(CliRunner().invoke, root, [*words, *self.options("root")])
+        # The runner replaces `sys.stdout`, so only one command may run at a time.
+        async with self._commands:
+            arguments = [*words, *self.options("root")]
+            done = await asyncio.to_thread(CliRunner().invoke, root, arguments)
         assert done.exit_code == 0, done.output
         return done.stdout
 
@@ -232,14 +248,18 @@ class Production(AsyncExitStack):
         file.write_text("".join(f"{key} = {json.dumps(v)}\n" for key, v in settings.items()))
         node.arguments = ["serve", "--config", str(file)]
 
+    async def _add_user(self, name: str, grants: list[str]) -> None:
+        admin = self.clients["root"]
+        await admin.add_role(name)
+        await admin.add_user(name)
+        await admin.grant_role(name, name)
+        for grant in grants:
+            await self.coordctl("role", "grant", name, *grant.split())
+
     async def _add_teams(self) -> None:
         admin = self.clients["root"]
         for name, grants in GRANTS.items():
-            await admin.add_role(name)
-            await admin.add_user(name)
-            await admin.grant_role(name, name)
-            for grant in grants:
-                await self.coordctl("role", "grant", name, *grant.split())
+            await self._add_user(name, grants)
         for team in SERVICES:
             self.tokens[team] = (await admin.create_api_token(team)).secret
             await admin.set_quota(user=team, sessions=200, watches=200, writes_per_s=1000)

@@ -16,7 +16,9 @@ from tests.ordinary_day.judge import (
     DEAD_TARGETS,
     DELAY,
     DNS_FLOOD,
+    FULL_QUOTA,
     NEW_LEADER,
+    PROXY_RESTART,
     RECEIVER_DOWN,
     RENEWAL,
     RESTART,
@@ -42,9 +44,10 @@ SHOWS_FOR_S = {
 BRIEF_OVERLOAD_S = 1
 """Ordinary work delays a node's event loop for moments, which the day's clock can't see, and which extend TTLs."""
 METRICS = {
-    'sessions_postponed{cause="overload"': (DELAY, SHORT_JOBS, RESTART),
+    'sessions_postponed{cause="overload"': (DELAY, SHORT_JOBS, RESTART, PROXY_RESTART),
     'sessions_postponed{cause="silent_member"': (DELAY, RESTART),
     'sessions_postponed{cause="leader_change"': (NEW_LEADER,),
+    'sessions_postponed{cause="reconnects"': (STARVATION, RESTART, PROXY_RESTART),
     "sessions_postponed": (STARVATION, RESTART),
     "leader_changes_total": (STARVATION, RESTART),
     "stale$": (STARVATION, RESTART),
@@ -54,6 +57,7 @@ METRICS = {
     'webhooks{state="failing"': (RECEIVER_DOWN,),
     'front_connections_total{fate="(refused|silent|stalled)"': (),
     'zookeeper_disconnects_total{reason="(silent|too_slow|no_leader)"': (),
+    'quota_refusals_total{.*resource="sessions"': (FULL_QUOTA,),
     "(quota|share)_refusals_total": (),
     "channel_(messages_dropped|subscribers_cut_off)_total": (),
     "xds_(omissions|rejections)_total": (),
@@ -70,7 +74,7 @@ METRICS = {
 }
 """The triggers that allow a counter to rise, or a gauge to be above 0. The first pattern that matches applies."""
 MESSAGES = {
-    "clients are still returning": (STARVATION, RESTART),
+    "clients are still returning": (STARVATION, RESTART, PROXY_RESTART),
     ".* dials, and there is a connection already": (STARVATION, RESTART),
     "DNS gives a cached answer": (DELAY, STARVATION, RESTART),
     "service died": (),

@@ -62,9 +62,16 @@ async def live_through(day: Day, chosen: list[Event], seed: int, duration_s: flo
 
 
 async def spend_day(
-    tmp_path, monkeypatch, *faults, plan=live_through, bystanders=BYSTANDERS, source=None
+    tmp_path,
+    monkeypatch,
+    *faults,
+    plan=live_through,
+    bystanders=BYSTANDERS,
+    source=None,
+    long=False,
 ):
     chosen = [e for e in events.EVENTS if re.search(os.environ.get("EVENTS", ""), e.play.__name__)]
+    chosen = [each for each in chosen if long or not each.long_only or "EVENTS" in os.environ]
     assert chosen, "EVENTS matches no event"
     need_addresses(*events.ADDRESSES, batch_jobs.NEIGHBOUR)
     # gRPC's own resolver would ask the machine's name server about `localhost`.
@@ -92,7 +99,8 @@ async def spend_day(
 
 @pytest.mark.parametrize("duration_s", FORMS)
 async def test_nobody_notices_a_safeguard(tmp_path, front_only, monkeypatch, duration_s):
-    await spend_day(tmp_path, monkeypatch, plan=partial(live_through, duration_s=duration_s))
+    plan = partial(live_through, duration_s=duration_s)
+    await spend_day(tmp_path, monkeypatch, plan=plan, long=duration_s > 0)
 
 
 @pytest.mark.timeout(900)

@@ -37,6 +37,7 @@ OLD_LIBRARY_FAILS = {
     "grpc_server_restarts_while_listed": "Calls fail until gRPC's back-off ends.",
     "job_starts_beside_a_silent_node": "A view opens with its file before a second node is tried.",
     "one_of_two_logins_ends": "The library has no `log_out`.",
+    "deployment_at_a_quota_of_sessions": "The library sends no write without a session.",
 }
 """The events that are left out, each with the reason why it fails on 0.6.0 without any upgrade."""
 OLD_SERVER_FAILS = {
