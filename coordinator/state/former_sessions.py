@@ -8,7 +8,7 @@ also takes over the results that the session has stored for retries of its write
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -56,10 +56,16 @@ def as_request_of_successor(sessions: Sessions, request: RequestId) -> RequestId
 
     Returns None if the request's session has no successor.
     """
-    successor = sessions.get(_successor_id(request.session))
-    if successor is None or _mark(request.session) not in successor.metadata:
+    successor = find_successor(sessions.get, request.session)
+    if successor is None:
         return None
     return RequestId(successor.id, request.sequence, nonce=request.nonce)
+
+
+def find_successor(get_session: Callable[[int], Session | None], former: int) -> Session | None:
+    """Returns the successor of an earlier cluster's session, or None if it has no successor, or that has ended."""
+    found = get_session(_successor_id(former))
+    return found if found is not None and _mark(former) in found.metadata else None
 
 
 def _successor_id(session: int) -> int:

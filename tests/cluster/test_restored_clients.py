@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import subprocess
+import sys
+import time
 from base64 import b64encode
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,9 +20,12 @@ from coordinator.settings.core import Member
 from coordinator.tools.localcluster.layout import Node
 from coordinator.tools.recovery.new_cluster import force_new_cluster, restore
 from coordinator_client import connect
+from tests.clients import packages
 from tests.cluster.harness import Cluster
+from tests.consul.programs import GO_CLIENT
 from tests.eureka.api import JSON, Copy, ask, instances_in, registration
 from tests.support.waiting import wait_until
+from tests.zookeeper.faults import quick
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(400)]
 
@@ -96,7 +103,7 @@ def of_zookeeper(node: Node) -> Story:
         _, late = client.create("/late", ephemeral=True, include_data=True)
         yield
         wait_until(lambda: "LOST" in states and client.connected, WAIT_S)
-        assert client.exists("/early").ephemeralOwner not in (0, client.client_id[0])
+        assert client.exists("/early") is None
         assert client.create("/next", include_data=True)[1].czxid > late.czxid
     finally:
         client.stop()
@@ -220,3 +227,77 @@ def test_fences_grow_across_restores_and_keys_end_with_their_ttl(
     from_survivor(cluster, second)
     lock()
     assert fences == sorted(set(fences)) and fences[-1] < 10**14
+
+
+RECIPE_TTL_S = 20
+RECIPES = {
+    "kazoo": ("lock", "semaphore", "election"),
+    "curator": ("mutex", "semaphore", "latch", "selector"),
+    "etcd": ("mutex", "election"),
+    "consul": ("lock", "semaphore"),
+    "library": ("lock", "semaphore", "election"),
+}
+GROUPS = (
+    *("/zk/kazoo/group/", "/zk/curator/group/", "/etcd/group/"),
+    *("/services/curator/instances/", "/services/library/instances/"),
+    *(f"/zk/kazoo/{recipe}/" for recipe in ("lock", "election")),
+    *(f"/zk/curator/{recipe}/" for recipe in ("mutex", "latch", "selector")),
+    *(f"/etcd/{recipe}/" for recipe in RECIPES["etcd"]),
+)
+"""The prefixes with one key for each of two clients: those of groups, and those of the queues of locks."""
+
+
+def contenders(node: Node) -> dict[str, list[str]]:
+    """Returns the commands of programs with two contenders for each of `RECIPES`, and two members of each of `GROUPS`.
+
+    A contender prints `+ RECIPE` when it becomes the holder, and `- RECIPE` when its client says that it may have lost.
+    """
+    tests, zookeeper = Path(__file__).parents[1], node.gateways["zookeeper"]
+    python = [sys.executable, str(tests / "cluster/contenders.py")]
+    java = packages.java(tests / "zookeeper/programs/curator/Contenders.java", "curator")
+    consul = packages.go(tests / "consul/clients/contenders.go", "go-consul", GO_CLIENT)
+    return {
+        "kazoo": [*python, "kazoo", zookeeper],
+        "curator": [*quick(java), zookeeper],
+        "etcd": [packages.go(tests / "etcd/clients/contenders.go"), node.client],
+        "consul": [consul, node.gateways["consul"]],
+        "library": [*python, "library", node.client],
+    }
+
+
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("replace", [from_backup, from_survivor])
+def test_real_recipes_keep_one_holder_and_all_members(
+    cluster: Cluster, tmp_path: Path, replace: Callable[[Cluster, Path], None]
+) -> None:
+    def faults() -> list[str]:
+        """Returns the recipes that ever had two holders or now have none, and the groups that lack a member."""
+        found = set()
+        for name, recipes in RECIPES.items():
+            holders: Counter[str] = Counter()
+            for sign, recipe in map(str.split, (tmp_path / name).read_text().splitlines()):
+                holders[recipe] += int(f"{sign}1")
+                if holders[recipe] > 1:
+                    found.add(f"{name}'s {recipe} had two holders")
+            found |= {f"{name}'s {each} has no holder" for each in recipes if not holders[each]}
+        with connect(cluster.endpoints[0], timeout_s=WAIT_S) as client:
+            found |= {
+                f"{each} is incomplete"
+                for each in GROUPS
+                if client.range(each, prefix=True).count != 2
+            }
+        return sorted(found)
+
+    cluster.wait_accounts()
+    with contextlib.ExitStack() as stack:
+        for name, command in contenders(cluster.nodes[0]).items():
+            output = stack.enter_context((tmp_path / name).open("w"))
+            process = subprocess.Popen([*command, str(RECIPE_TTL_S)], stdout=output)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+        wait_until(lambda: not faults(), WAIT_S, lambda: str(faults()), poll_s=0.5)
+        replace(cluster, save(cluster, tmp_path / "backup"))
+        # A second holder appears when the keys of the old sessions are deleted, one TTL after the recovery.
+        time.sleep(2 * RECIPE_TTL_S)
+        wait_until(lambda: not faults(), WAIT_S, lambda: str(faults()), poll_s=0.5)

@@ -43,6 +43,13 @@ MUTATIONS = [
         "tests/unit/state/test_former_sessions.py",
     ),
     Mutation(
+        "znodes-are-gone-before-the-expiry-is-told",
+        "coordinator/gateways/zookeeper/sessions.py",
+        "await close_session(self._node, session.id, deadline)",
+        "pass",
+        "tests/unit/gateways/zookeeper/test_sessions.py",
+    ),
+    Mutation(
         "a-restored-revision-stays-behind-the-clock",
         "coordinator/state/revision_jump.py",
         "        return revision + 1\n",

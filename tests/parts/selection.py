@@ -20,6 +20,7 @@ LONG = (
     "tests/cluster/test_pairs_of_events.py::test_pairs_of_events_follow_the_rule[all]",
     "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
     "tests/cluster/test_etcd_registries.py",
+    "tests/cluster/test_restored_clients.py::test_real_recipes_keep_one_holder_and_all_members",
     "tests/faults/test_rounds.py::test_many_rounds",
     "tests/faults/test_last_release.py::test_the_way_there_and_back_with_tls_and_authentication",
     "tests/faults/test_memory.py",

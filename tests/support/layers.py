@@ -168,7 +168,7 @@ PACKAGES = {
         "google.protobuf prometheus_client structlog coordinator_common.xds",
     ),
     "gateways.zookeeper": allow(
-        f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
+        f"access.logins metrics.families metrics.measures state.former_sessions state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",
     ),
     "subtrees": allow(

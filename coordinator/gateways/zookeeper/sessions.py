@@ -18,7 +18,8 @@ from coordinator.gateways.zookeeper.requests import Connect
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.serving.client_sessions import close_session, new_session_id, open_session
 from coordinator.node.serving.znode_writes import ZnodeWriter, mount
-from coordinator.state.model import session_id
+from coordinator.state.former_sessions import find_successor
+from coordinator.state.model import is_system, session_id
 from coordinator.thresholds import PROMISE_SHARE
 
 PASSWORD_HASH = "zookeeper.password-sha256"
@@ -79,14 +80,19 @@ class Sessions:
         return replies.connected(timeout_ms, id, password, read_only)
 
     async def _verify(self, id: int, password: bytes, local: bool, deadline: float) -> int:
-        """Checks the password of a session, and returns the session's timeout."""
+        """Checks the password of a session, and returns the session's timeout. Raises Expired and RequestError."""
         if self._node.state.session(id) is None:
             if local:
                 raise _refusal("NO_LEADER", "without a majority, an unknown session may exist")
             await self._node.read(local=False, min_revision=0, deadline=deadline)
-        session = self._node.state.session(id)
+        session = self._node.state.session(id) or find_successor(self._node.state.session, id)
         stored = "" if session is None else dict(session.metadata).get(PASSWORD_HASH, "")
         if session is None or not hmac.compare_digest(stored.encode(), _hash(password).encode()):
+            raise Expired
+        if is_system(session):
+            # A restore has moved the client's ephemeral znodes to this session. They must be gone before the client
+            # hears of its expiry, because recipes take a znode that they find under their own name for their own.
+            await close_session(self._node, session.id, deadline)
             raise Expired
         return session.ttl_ms
 

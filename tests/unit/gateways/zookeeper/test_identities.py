@@ -137,6 +137,16 @@ async def test_strangers_get_nothing_and_leave_nothing_in_the_log(members):
     assert "127.0.0.1" not in await members.word("stat")
 
 
+async def test_after_a_restore_the_password_of_a_session_ends_it_without_a_login(members):
+    await enable_users(members)
+    talk = await members.connect()
+    await talk.do(ANN, create(b"/a", flags=1))
+    await members.bus.restore()
+    refused = await members.connect(1, talk)
+    assert refused.greeting and refused.timeout_ms == 0
+    assert members.bus.nodes[1].state.get(b"/zk/a") is None
+
+
 async def test_both_the_users_rights_and_acls_apply(members):
     await enable_users(members)
     ann, root = await members.connect(1), await members.connect()

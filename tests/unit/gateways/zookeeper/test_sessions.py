@@ -54,6 +54,28 @@ async def test_only_the_password_resumes_a_session(members):
     assert talk.password.hex() not in metadata
 
 
+@pytest.mark.parametrize("restores", [1, 2])
+async def test_after_a_restore_a_client_hears_of_its_expiry_once_its_znodes_are_gone(
+    members, restores
+):
+    bus, talk, absent = members.bus, await members.connect(), await members.connect()
+    await talk.do(create(b"/a", flags=1))
+    await absent.do(create(b"/b", flags=1))
+    for _ in range(restores):
+        await bus.restore()
+    assert (await members.connect(1, talk, password=absent.password)).timeout_ms == 0
+    assert bus.nodes[0].state.get(b"/zk/a") is not None
+    bus.held, entries = True, len(bus.log)
+    attempts = [asyncio.create_task(members.connect(member, talk)) for member in (0, 1)]
+    await until(lambda: len(bus.log) == entries + 2)
+    assert not any(each.done() for each in attempts)
+    bus.held = False
+    bus.commit()
+    for refused in [*await asyncio.gather(*attempts), await members.connect(1, talk)]:
+        assert refused.greeting and refused.timeout_ms == 0
+    assert [bool(bus.nodes[1].state.get(key)) for key in (b"/zk/a", b"/zk/b")] == [False, True]
+
+
 async def test_a_node_that_is_behind_catches_up_before_it_serves(members):
     bus, talk = members.bus, await members.connect()
     await members.connect(1)
