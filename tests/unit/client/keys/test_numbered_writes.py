@@ -23,7 +23,7 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
-from coordinator_client._async.numbered_writes import METADATA, Numbers
+from coordinator_client._async.numbered_writes import METADATA, REFUSED_S, Numbers
 from coordinator_client.pb import kv_pb2
 from tests.support.clocks import freeze, now
 from tests.unit.client import ledger as say
@@ -276,7 +276,9 @@ async def test_a_write_has_no_number_while_there_is_no_room_for_a_session(
     ledger.open_answers.append(failing(Status.RESOURCE_EXHAUSTED, "LIMIT_EXCEEDED", applied="no"))
     await client.put("/a")
     await client.put("/b")
-    assert ledger.puts == [("/a", 0, 0, 0), ("/b", 1, 1, 1)]
+    freeze(REFUSED_S)
+    await client.put("/c")
+    assert ledger.puts == [("/a", 0, 0, 0), ("/b", 0, 0, 0), ("/c", 1, 1, 1)]
 
 
 async def test_the_next_write_opens_the_session_if_one_gives_up(

@@ -169,12 +169,14 @@ async def test_new_clients_write_at_a_quota_of_sessions_and_take_none(tmp_path):
         held = traces(s)[1]
         await quota(user="shop", sessions=len(held))(s)
         await quota(b"/queues/jobs/", keys=2)(s)
-        await writer.put("/more", "")
+        await asyncio.gather(*(writer.put(f"/more/{n}", "") for n in range(20)))
+        assert refusals(s) == 1, "the writes must not ask for a session one after the other"
         assert (await writer.delete("/first")).deleted == 1
         await (await worker.queue("jobs").claim(session, 20)).done()
         await writer.queue("jobs").take(20)
         assert not await writer.queue("jobs").size() and traces(s)[1] == held
         await instance.close()
+        await writer.put("/meanwhile", "")
         await register(s, "a")
         await writer.close_session(session.id)
         assert len(traces(s)[1]) == len(held) - 1
