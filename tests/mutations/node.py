@@ -430,11 +430,11 @@ SESSIONS = [
         "extensions",
     ),
     of_node(
-        "a-wave-may-replace-clients-that-just-left",
+        "a-wave-may-take-a-second",
         "health/load",
-        "self._fewest = min(self._fewest, clients)",
-        "pass",
-        "extensions",
+        "counts[0][0] <= now - COUNT_S",
+        "counts[0][0] < now",
+        "load",
     ),
     of_node(
         "a-stalled-member-takes-no-session-back",

@@ -29,7 +29,7 @@ PERIODS_MAX = 512
 STORM_CLIENTS_MIN = 100
 """The number of clients that makes a reconnect storm. Fewer clients may all reconnect at once, without jitter."""
 COUNT_S = 1.0
-"""How often the clients are counted, to notice when `STORM_CLIENTS_MIN` of them leave or arrive at once."""
+"""Clients leave or arrive *at once* if their number changes by `STORM_CLIENTS_MIN` within this time."""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
@@ -53,9 +53,11 @@ class Load:
         self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._left_at = self._outage_ended_at = -math.inf
         self._ticked_at = math.inf
-        self._stall_ended_at = self._counted_at = -math.inf
-        self._counted = self._fewest = 0
-        """The number of clients at `_counted_at`, and the lowest number since then or since `arrived_at`."""
+        self._stall_ended_at = -math.inf
+        self._counts: deque[tuple[float, int]] = deque()
+        """The numbers of clients in the last `COUNT_S`, or since `arrived_at`, each with the time when it ended."""
+        self._counted = 0
+        """The number of clients at the last tick."""
         self.arrived_at = -math.inf
         """When many clients last connected at once. That is no overload, but they may be a fleet that returns."""
 
@@ -66,20 +68,27 @@ class Load:
         return 0 if count < STORM_CLIENTS_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
     def _tick(self, now: float, delay_s: float, next_at: float) -> None:
-        clients = self.connections()
-        if self._counted - clients >= STORM_CLIENTS_MIN:
-            self._left_at = now
-        if clients - self._fewest >= STORM_CLIENTS_MIN:
-            self.arrived_at, self._fewest = now, clients
-        self._fewest = min(self._fewest, clients)
-        if now - self._counted_at >= COUNT_S:
-            self._counted_at, self._counted, self._fewest = now, clients, clients
+        self._count_clients(now)
         if self._ticked_at < now:
             if self.backlog() >= BACKLOG_MIN:
                 self._add_lag(self._ticked_at, now)
             elif self._scheduler.delays_requests:
                 _add(self._overloads, self._ticked_at, now)
         self._ticked_at = now
+
+    def _count_clients(self, now: float) -> None:
+        counts, clients = self._counts, self.connections()
+        if clients == self._counted:
+            return
+        counts.append((now, self._counted))
+        self._counted = clients
+        while counts[0][0] <= now - COUNT_S:
+            counts.popleft()
+        if max(count for _, count in counts) - clients >= STORM_CLIENTS_MIN:
+            self._left_at = now
+        if clients - min(count for _, count in counts) >= STORM_CLIENTS_MIN:
+            self.arrived_at = now
+            counts.clear()
 
     def _lagged(self, start: float, end: float) -> None:
         self._add_lag(start, end)

@@ -148,11 +148,9 @@ def connect(bus: Bus, node: int, count: int) -> None:
 
 
 @pytest.mark.parametrize("node", [0, 1, 2])
-@pytest.mark.parametrize("phase_s", [0, 0.3, 0.6, 0.9])
-async def test_the_leader_waits_for_a_fleet_that_has_connected_again(bus: Bus, node, phase_s):
-    """The phase is that of the second in which a member counts its clients."""
+async def test_the_leader_waits_for_a_fleet_that_has_connected_again(bus: Bus, node):
     connect(bus, node, 300)
-    await asyncio.sleep(2 + phase_s)
+    await asyncio.sleep(2)
     await break_streams(bus, 40)
     connect(bus, node, 0)
     await asyncio.sleep(0.25)

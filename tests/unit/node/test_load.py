@@ -86,6 +86,21 @@ async def test_bursts_of_clients_that_are_served_promptly_are_no_overload() -> N
     assert measured.overloads(10.0) == []
 
 
+@pytest.mark.parametrize("first_tick", range(20, 30, 3))
+@pytest.mark.parametrize(("per_tick", "at_once"), [(12, True), (8, False)])
+@pytest.mark.parametrize("sign", [1, -1])
+async def test_clients_arrive_or_leave_at_once_within_any_second(
+    first_tick, per_tick, at_once, sign
+):
+    measured = Load(timer := Lateness())
+    for tick in range(60):
+        steps = min(max(tick - first_tick, 0), 9 if at_once else 30)
+        measured.connections = lambda steps=steps: 500 + sign * per_tick * steps
+        timer.tick(tick / 10, (tick + 1) / 10)
+    noticed_at = measured.arrived_at if sign > 0 else measured.left_at(6.0)
+    assert (noticed_at > 1) == at_once
+
+
 @pytest.mark.parametrize(("clients", "spread_ms"), [(99, 0), (3_000, 3_000), (10**6, 5_000)])
 async def test_the_spread_grows_with_the_clients(clients: int, spread_ms: int) -> None:
     measured = Load(Lateness())
