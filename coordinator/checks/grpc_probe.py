@@ -95,6 +95,9 @@ async def _ask(
         )
         response = await check(health_pb2.HealthCheckRequest(service=target.service))
     except grpc.aio.AioRpcError as error:
+        # A channel that has lost its connection is IDLE, whereas one that got none is in TRANSIENT_FAILURE.
+        if channel.get_state() is grpc.ChannelConnectivity.IDLE:
+            connected()
         if error.code() is grpc.StatusCode.UNAVAILABLE:
             # gRPC provides no errno, so look for the errno's text in the message.
             for number in EXHAUSTED:

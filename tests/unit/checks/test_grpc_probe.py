@@ -17,6 +17,7 @@ from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.probes import Unreached
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator_common.services.check_definitions import GrpcTarget
+from tests.faults.links import Direction, Link
 from tests.unit.checks.probing import probe, prober
 
 
@@ -64,10 +65,12 @@ async def test_an_unknown_status_after_long_metadata() -> None:
         await server.stop(None)
 
 
-@pytest.mark.parametrize("hangs", [True, False])
-async def test_other_members_repeat_only_a_call_that_did_not_arrive(hangs: bool) -> None:
+@pytest.mark.parametrize("fault", ["hangs", "refuses", "disconnects"])
+async def test_other_members_repeat_only_a_call_that_did_not_arrive(fault: str) -> None:
     async def check(request: bytes, context: grpc.aio.ServicerContext) -> None:
-        if hangs:
+        if fault == "disconnects":
+            await link.drop()
+        if fault != "refuses":
             await asyncio.Event().wait()
         await context.abort(grpc.StatusCode.UNAVAILABLE, "overloaded")
 
@@ -78,10 +81,14 @@ async def test_other_members_repeat_only_a_call_that_did_not_arrive(hangs: bool)
     )
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
+    link = Link(f"127.0.0.1:{port}", Direction(), Direction())
+    await link.start()
+    port = int(link.address.rpartition(":")[2])
     async with prober() as made:
         try:
             wrong = await probe(made, port, kind="grpc", timeout_ms=1000)
         finally:
+            await link.stop()
             await server.stop(None)
         assert wrong and not isinstance(wrong, Unreached)
         assert isinstance(await probe(made, port, kind="grpc"), Unreached)
