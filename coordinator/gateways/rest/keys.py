@@ -19,7 +19,7 @@ from coordinator.http_framework.key_writes import (
     delete_key,
     write_key,
 )
-from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.long_polls import wait_for_news
 from coordinator.http_framework.selection import AtRevision, Local, Wait, one_key
 from coordinator.http_framework.values import signature
 from coordinator.node.serving.failures import unwrap
@@ -89,7 +89,7 @@ async def _wait(call: HttpCall, key: bytes, conditions: Conditions, wait_s: int)
         return not _is_old(_find(call, key, 0), conditions)
 
     start, waiting = call.node.state.revision + 1, call.waiting()
-    await wait_for_change(call.node, Selector(key), start, wait_s, waiting=waiting, is_news=is_news)
+    await wait_for_news(call.node, Selector(key), start, wait_s, waiting=waiting, is_news=is_news)
     return _find(call, key, 0)
 
 

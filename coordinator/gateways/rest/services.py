@@ -44,7 +44,7 @@ from coordinator.http_framework.catalog_reads import (
 )
 from coordinator.http_framework.conditions import Conditions
 from coordinator.http_framework.endpoints import Endpoint, Reply
-from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.long_polls import wait_for_news
 from coordinator.http_framework.paging import HasNext, Limit, Next, position_of, token_of
 from coordinator.http_framework.selection import Local, Search, Wait, finds
 from coordinator.http_framework.values import Id, ReadRevision, signature
@@ -445,7 +445,7 @@ async def _wait(call: HttpCall, query: ServiceQuery, conditions: Conditions) -> 
         return not _is_known(call, query.service, conditions)
 
     keys, start, waiting = keys_of(query.service), catalog.seen + 1, call.waiting()
-    await wait_for_change(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
+    await wait_for_news(call.node, keys, start, query.wait, waiting=waiting, is_news=is_news)
 
 
 async def _count(
