@@ -186,7 +186,8 @@ class Service:
         trusted, unit = self.settings_dir / TRUSTED, self.units_dir / UNIT
         if not force and trusted.exists():
             keys = {file.name for file in self.settings_dir.glob("node-*.key")}
-            if not checks.share_authority(files[TRUSTED], _content(trusted)) or keys - files.keys():
+            other_node = bool(keys) and keys.isdisjoint(files)
+            if other_node or not checks.share_authority(files[TRUSTED], _content(trusted)):
                 raise ConfigError(
                     f"{self.settings_dir} belongs to another node or cluster: check the folder and the host, or "
                     "replace it with --force"
@@ -339,7 +340,8 @@ class Service:
                 aside = f"{data_dir}.removed-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
                 lines.append(f"the data is in {data_dir.rename(aside)}")
             files = [unit, *map(self._drop_in, ("rejoin", "hold", "silent", "reload", "change"))]
-            files += sorted(file for file in self.settings_dir.iterdir() if _belongs(file.name))
+            names = SETTINGS, TRUSTED, f"node-{settings.name}.pem", f"node-{settings.name}.key"
+            files += [self.settings_dir / name for name in names]
             # Delete the settings last, because repeating an interrupted run needs them.
             for file in sorted(files, key=lambda file: file.name == SETTINGS):
                 file.unlink(missing_ok=True)

@@ -373,6 +373,16 @@ def test_only_a_removed_node_is_uninstalled(machine):
     assert list(machine.files()) == [Path(kept, "identity.json")] and not machine.running
 
 
+def test_other_keys_in_the_settings_folder_are_left_alone(machine):
+    own = [machine.top / "etc" / name for name in ("node-exporter.key", "node-n1-old.pem")]
+    for file in own:
+        file.write_text("the operator's")
+    assert machine.install() == ["n1 runs"]
+    machine.numbers.remove(1)
+    machine.service.uninstall()
+    assert sorted((machine.top / "etc").iterdir()) == own
+
+
 @pytest.mark.ci
 def test_the_last_member_no_longer_rejoins(machine):
     machine.running, machine.learners = False, {1}
