@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hmac
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 import msgspec
@@ -65,6 +66,8 @@ class AgentHost:
         self._folder = folder
         self.authentication_was_off = folder.authentication_was_off()
         """Whether authentication was disabled in the cluster's last reply. The value survives agent restarts."""
+        self.authentication_on_at_s = -math.inf
+        """When the agent last heard that authentication was turned on."""
         self._saved_authentication_off: bool | None = None
         """The value of `authentication_was_off` in the data folder.
 
@@ -208,6 +211,8 @@ class AgentHost:
             log.info("a token was set through the API", kind=kind)
 
     async def note_authentication(self, *, off: bool) -> None:
+        if self.authentication_was_off and not off:
+            self.authentication_on_at_s = asyncio.get_running_loop().time()
         self.authentication_was_off = off
         if off == self._saved_authentication_off:
             return

@@ -99,14 +99,18 @@ class KnownTokens:
         tokens = (each.registrant for each in self._host.registry.services.values())
         return {self._host.token_of_caller(token) for token in tokens if token is not None}
 
+    def changed_at_s(self, token: str) -> float:
+        """Returns when a token ended or its rights last changed, or minus infinity if the agent knows of neither."""
+        if (known := self._known.get(token)) is None:
+            return -math.inf
+        return known.ends_at_s if self._has_ended(token) else known.changed_at_s
+
     def age_s_max(self, token: str) -> float:
         """Returns the maximum age of a cached answer for a token.
 
-        Older answers were fetched with rights that the token may have lost since.
+        Older answers were fetched with rights that the token may have lost since, or while authentication was off.
         """
-        if (known := self._known.get(token)) is None:
-            return math.inf
-        since_s = known.ends_at_s if self._has_ended(token) else known.changed_at_s
+        since_s = max(self.changed_at_s(token), self._host.authentication_on_at_s)
         return asyncio.get_running_loop().time() - since_s
 
     async def follow(self, token: str) -> None:

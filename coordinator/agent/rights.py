@@ -107,8 +107,9 @@ class Rights:
             return WRITE
         service, sent = self._host.registry.services.get(id), self._host.token_of_caller(token)
         own = service is not None and service.registrant == token
-        changed = self._tokens.age_s_max(sent) < math.inf or self._host.sync.denied.get(id) == sent
-        return WRITE if own and not changed else None
+        changed = self._tokens.changed_at_s(sent) > -math.inf
+        denied = self._host.sync.denied.get(id) == sent
+        return WRITE if own and not (changed or denied) else None
 
     async def require(self, token: str, *ids: str, access: int = WRITE) -> None:
         """Raises unless the caller has `access` to each service in `ids`. Unknown ids are ignored."""

@@ -80,6 +80,13 @@ MUTATIONS = [
         "test_host.py::test_a_refused_heartbeat_shows_that_authentication_is_on",
     ),
     of(
+        "authentication-drops-cached-answers",
+        "agent/host",
+        "self.authentication_was_off and not off",
+        "False",
+        "test_outages.py::test_turning_authentication_on_drops_the_cached_answers",
+    ),
+    of(
         "one-agent-for-a-name",
         "gateways/consul/services/hosts",
         "if own.agent and not is_lost(record):",

@@ -60,6 +60,26 @@ async def test_a_restart_remembers_that_authentication_was_off(consul, cable, tm
         assert (await agent.put("agent/token/agent_recovery", {"Token": "a"})).status == 500
 
 
+@pytest.mark.parametrize("cable", ["plain"], indirect=True)
+async def test_turning_authentication_on_drops_the_cached_answers(
+    consul, cable, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("coordinator.agent.relay.RETRY_S", 0)
+    agent = Agent(tmp_path, cable.port)
+    await register(consul, "web", "10.0.0.2")
+    async with agent.running():
+        assert (await agent.get("catalog/service/web?stale")).status == 200
+        assert await found(agent, "web") == ["10.0.0.2"]
+        root = await consul.user("root")
+        await until(lambda: agent.host.sync.authentication)
+        assert (await agent.get("catalog/services?stale", **root)).status == 200
+        await cable.cut()
+        await until(lambda: agent.host.nodes.down)
+        assert (await agent.get("catalog/service/web?stale")).status == 500
+        assert await found(agent, "web") == "SERVFAIL"
+        assert (await agent.get("catalog/services?stale", **root)).status == 200
+
+
 async def test_a_failed_record_of_authentication_is_repeated(consul, agent, tmp_path, monkeypatch):
     folder, failures = Folder(str(tmp_path / "data")), []
 
