@@ -50,7 +50,8 @@ class QuotaTable:
         self.allowances: dict[str, dict[object, tuple[float, float]]] = {}
         """The token buckets of each user with a write quota: that of the quota (None), and one for each way out.
 
-        Each consists of the remaining writes, and the event loop's time at which they were last computed.
+        Each consists of the remaining writes, and the event loop's time at which they were last computed. A restart
+        fills the buckets, which only allows one more burst.
         """
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()

@@ -72,7 +72,11 @@ class HistoryCheck:
         self._abstaining_in: dict[int, int] = {}
         """For each follower, the term in which it has reported that it counts toward no quorum, or 0 if it counts."""
         self._acknowledged: dict[int, int] = {}
-        """For each member, the highest committed index that it had acknowledged before its present connection."""
+        """For each member, the highest committed index that it had acknowledged before its present connection.
+
+        A restart forgets these indexes, so a log that shrinks meanwhile is not reported. The comparison of logs reads
+        the journal, and still finds a fork.
+        """
         self._incidents: dict[tuple[int, IncidentKind], tuple[str, float]] = {}
         """For each member and kind of incident, the message and the time until which the incident is reported."""
 

@@ -2,7 +2,7 @@
 
 The leader regularly proposes a `DigestCheck`. Each member that applies it sends the digest (a hash) of its state at
 that log index to all others. Once a majority of the voters has the same digest, all members know which states are
-right.
+right. A member that restarts forgets its alarms, and raises them again at the next comparison.
 """
 
 from __future__ import annotations

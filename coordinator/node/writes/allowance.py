@@ -2,7 +2,8 @@
 
 Each member keeps an *account* for each user and way. The bytes that a way out adds to a key are a *loan*, which is paid
 back when the key shrinks or is deleted. The accounts don't depend on how far a limit is exceeded, so the way out is
-also open after an operator has set a quota far below the current use.
+also open after an operator has set a quota far below the current use. A restart of the member forgets the loans,
+which only gives each account its bounded allowance once more.
 """
 
 from __future__ import annotations

@@ -120,7 +120,10 @@ class Repeats:
         self._state = state
         self._loop = asyncio.get_running_loop()
         self._admitted_at: dict[tuple[bytes, int], float] = {}
-        """When each write was admitted, by the flag's key and the revision that it replaces."""
+        """When each write was admitted, by the flag's key and the revision that it replaces.
+
+        A restart forgets them, which only admits each write once more.
+        """
 
     def admit(self, op: Op | None, put: Put, *, record: bool) -> bool:
         """Returns whether `op`, whose only put is `put`, repeats no recent write."""
