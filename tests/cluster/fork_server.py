@@ -24,9 +24,10 @@ from typing import NoReturn
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
 from coordinator_common.quick_imports import quick_imports
-from scripts.environment import ROOT
 from tests.support.exits import run_and_end
 
+ROOT = Path(__file__).resolve().parents[2]
+"""The checkout whose nodes run. For the tests of a mutation, it is the mutated copy."""
 SETTING = "COORDINATOR_"
 FORK_SERVERS = 2
 """The number of processes that fork nodes.

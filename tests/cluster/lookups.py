@@ -89,6 +89,8 @@ def registry_watch(*, several: bool, **more: bool):
         async def read(ports: set[int]) -> None:
             known: dict[str, int] = {}
             async for message in caller.registry.Watch(request):
+                if message.reset:
+                    known.clear()
                 for change in (c for c in message.changes if c.instance.service == service):
                     former = known.pop(change.instance.id, None)
                     assert (former is None) == (change.type == pb.Change.ADDED), change

@@ -49,9 +49,9 @@ def problem_of(mutation: Mutation) -> str | None:
 
 
 def copy_checkout(folder: Path) -> None:
-    """Copies everything that the unit tests need, so that mutations don't affect the repository."""
+    """Copies everything that the tests of mutations need, so that mutations don't affect the repository."""
     folder.mkdir()
-    ignored = shutil.ignore_patterns("__pycache__", "mutations", "cluster")
+    ignored = shutil.ignore_patterns("__pycache__", "mutations")
     for name in ("coordinator", "client", "tests", "docs"):
         shutil.copytree(ROOT / name, folder / name, ignore=ignored)
     shutil.copy(ROOT / "pyproject.toml", folder)
