@@ -17,7 +17,7 @@ from kazoo.recipe.cache import TreeCache
 from coordinator_client import errors
 from tests.cluster.lookups import ROWS, Caller, Row
 from tests.cluster.restarts.calls import RETRY_S, connect_kazoo, send, write
-from tests.cluster.restarts.history import IDS, SERVICES, TEAM
+from tests.cluster.restarts.history import IDS, INVALID, SERVICES, TEAM
 from tests.cluster.restarts.reads import (
     ANSWERED,
     BLOCKING,
@@ -52,7 +52,8 @@ async def copies_of(callers: dict[str, Caller], done: Counter[str]) -> Looks:
         "etcd's watch": _following(root, partial(_watch_etcd, root)),
         "kazoo's TreeCache": await _tree_cache(root),
         "Python's configuration": await _configuration(root),
-        "Python's cache, view and flags": await _library(root),
+        "Python's flags": await _flags(root, done),
+        "Python's cache and view": await _library(root),
     }
 
 
@@ -197,16 +198,31 @@ async def _configuration(caller: Caller) -> Look:
     return look
 
 
+async def _flags(caller: Caller, done: Counter[str]) -> Look:
+    client, enter = caller.client, caller.stack.enter_async_context
+    flags, compactions = await enter(client.flags()), done["do_compact"]
+
+    async def look() -> Any:
+        nonlocal flags, compactions
+        if compactions != done["do_compact"]:
+            compactions = done["do_compact"]
+            # A program can miss the last valid definition of an invalid flag in a compaction: docs/reference/flags.md.
+            stored = await client.range("/flags/", prefix=True)
+            if any(kv.value == INVALID.encode() for kv in stored.kvs):
+                flags = await enter(client.flags())
+        return [(flags.get(name, False), flags.get(name, True)) for name in IDS]
+
+    return look
+
+
 async def _library(caller: Caller) -> Look:
     client, enter = caller.client, caller.stack.enter_async_context
     cache, view = await enter(client.cache("/consul/")), await enter(client.discover_all("pay"))
-    flags = await enter(client.flags())
 
     async def look() -> Any:
         return {
             "cache": [*cache.range()],
             "view": {service: [*view.instances(service)] for service in SERVICES},
-            "flags": [(flags.get(name, False), flags.get(name, True)) for name in IDS],
         }
 
     return look

@@ -28,6 +28,8 @@ TEAM = "team"
 """A user, and a role whose permissions change."""
 READABLE = (*(f"/services/{name}/" for name in SERVICES), "/consul/app/", "/flags/a", "/config/")
 """The prefixes that the team may read at first."""
+INVALID = "{"
+"""A value that is neither an instance nor a flag."""
 LONG_S = 3000
 """A TTL that outlasts the test."""
 
@@ -130,7 +132,7 @@ class History:
         await self._client.set_service_proxies(self.service, proxies)
 
     async def do_put_instance(self) -> None:
-        value = self._pick([json.dumps(self._definition(node=self.host))] * 3 + ["{"])
+        value = self._pick([json.dumps(self._definition(node=self.host))] * 3 + [INVALID])
         key = f"/services/{self.service}/instances/raw-{self.id}"
         await self._put(key, value, ttl_s=self._pick((None, LONG_S)))
 
@@ -154,7 +156,7 @@ class History:
 
     async def do_flag(self) -> None:
         flag = {"variants": {"on": True, "off": False}, "defaultVariant": self._pick(("on", "off"))}
-        if value := self._pick([json.dumps(flag)] * 2 + ["{", None]):
+        if value := self._pick([json.dumps(flag)] * 2 + [INVALID, None]):
             await self._put(f"/flags/{self.id}", value)
         else:
             await self._send("DELETE", f"/api/v1/flags/{self.id}")
