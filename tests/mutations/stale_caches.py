@@ -17,8 +17,8 @@ MUTATIONS = [
     Mutation(
         "stale-applications-of-eureka",
         "coordinator/gateways/eureka/registry.py",
-        "services[name][:2] != (each, self._accounts_revision)",
-        "services[name][1] != self._accounts_revision",
+        "name not in services or services[name][:2] != (each, self._accounts_revision)",
+        "name not in services",
         COMPARISON,
     ),
     Mutation(
