@@ -88,7 +88,7 @@ def connect(
         return dialing.connect(
             *host_and_port(endpoint), timeout_s, rank=_rank(failed_at), timer=PauseAwareTimeout
         )
-    except OSError as error:
+    except Exception as error:
         raise _not_reached(endpoint, error) from None
 
 
@@ -100,7 +100,7 @@ async def connect_async(
         return await dialing.connect_async(
             *host_and_port(endpoint), timeout_s, rank=_rank(failed_at), timer=PauseAwareTimeout
         )
-    except OSError as error:
+    except Exception as error:
         raise _not_reached(endpoint, error) from None
 
 
@@ -114,7 +114,10 @@ def _rank(failed_at: Mapping[object, float]) -> Callable[[Address], float]:
     return lambda address: failed_at.get(address.sockaddr, 0.0)
 
 
-def _not_reached(endpoint: str, error: OSError) -> NotConnected:
+def _not_reached(endpoint: str, error: Exception) -> NotConnected:
+    if not isinstance(error, OSError):
+        # Tools that block the network in tests raise errors of any kind, which must end only this attempt.
+        return not_connected(endpoint, repr(error))
     if isinstance(error, NoAddress):
         text = f"DNS resolution failed for {endpoint}: {error.strerror}"
         return NotConnected(Failure(Code.UNAVAILABLE, text))

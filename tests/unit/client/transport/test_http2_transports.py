@@ -197,6 +197,10 @@ def no_more_files(*_: object) -> None:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
+def blocked_by_a_test(*_: object) -> None:
+    raise RuntimeError("a test tried to use the network")
+
+
 def no_more_threads(_: threading.Thread) -> None:
     raise RuntimeError("can't start new thread")
 
@@ -207,6 +211,7 @@ def no_more_threads(_: threading.Thread) -> None:
     [
         (dialing, "_Race", no_more_files),
         (dialing, "socket", SimpleNamespace(**vars(socket) | {"socket": no_more_files})),
+        (dialing, "socket", SimpleNamespace(**vars(socket) | {"socket": blocked_by_a_test})),
         (http2_sync, "poller_for", no_more_files),
         (threading.Thread, "start", no_more_threads),
     ],
