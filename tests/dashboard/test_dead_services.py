@@ -33,6 +33,22 @@ def find_red(page, health):
     return item
 
 
+def test_the_first_page_names_each_failed_service_once(page, nodes):
+    names = [f"broken-{letter}" for letter in "abcdefghijkl"]
+    with connect(nodes.endpoints, timeout_s=60) as client, ExitStack() as stack:
+        for name in names:
+            instance = client.register(name, "10.0.0.7", 80, status="critical", ttl_s=120)
+            # An instance that leaves as `critical` would leave a dead service for the next test.
+            stack.callback(stack.enter_context(instance).set_state, "draining")
+        page.goto("/")
+        page.get_by_role("link", name="7 more services").wait_for()
+        page.locator(".findings, .no-findings .good").wait_for()
+        assert names[0] in page.request.get("/api/v1/cluster/findings").text()
+        text = page.get_by_role("main").inner_text()
+        assert [text.count(name) for name in names] == [1] * len(names)
+        check_view(page, "many-failed")
+
+
 def test_all_instances_of_a_watched_service_are_killed(page, nodes):
     with ExitStack() as stack:
         for caller, used in {"shop": "payments", "billing": "payments", "web": "shop"}.items():
@@ -52,12 +68,6 @@ def test_all_instances_of_a_watched_service_are_killed(page, nodes):
             program.kill()
         find_red(page, "down")  # The guard keeps the instances.
         find_red(page, "dead").get_by_text("Affects billing, shop").wait_for()
-        # The second reply is awaited, because the page has drawn the first one by then.
-        for _ in range(2):
-            with page.expect_response("**/cluster/findings") as findings:
-                pass
-        assert "payments" in findings.value.text()
-        assert page.get_by_role("main").inner_text().count("payments") == 1
         check_view(page, "dead-landing")
 
         page.goto("/#/graph")

@@ -19,6 +19,8 @@ import { causeOf } from "./wording.js";
 
 const REFRESH_MS = 2000;
 const SHOWN_MAX = 5;
+/** How many further services are only named. */
+const NAMED_MAX = 15;
 const CALLERS_MAX = 6;
 
 /**
@@ -92,17 +94,29 @@ export class FailedServices {
     this.changed();
   }
 
-  /** Returns a list of up to `SHOWN_MAX` failed services, for the top of a page. */
+  /** Returns a list of up to `SHOWN_MAX` failed services, and a line for the others. */
   panel() {
-    const more = this.all.size - SHOWN_MAX;
+    const more = [...this.all.keys()].slice(SHOWN_MAX);
+    const named = more.slice(0, NAMED_MAX).map(serviceName).join(", ");
     return (
       this.all.size > 0 &&
       h(
         "ul",
         { key: "failed", class: "failed-services", "aria-label": "Failed services" },
         [...this.all.values()].slice(0, SHOWN_MAX).map((each) => this.#item(each)),
-        more > 0 &&
-          h("li", null, h("a", { href: linkTo("services") }, counted(more, "more service"))),
+        more.length > 0 &&
+          h(
+            "li",
+            null,
+            h(
+              "p",
+              null,
+              h("a", { href: linkTo("services") }, counted(more.length, "more service")),
+              ": ",
+              inLine(named),
+              more.length > NAMED_MAX && ", …",
+            ),
+          ),
       )
     );
   }
