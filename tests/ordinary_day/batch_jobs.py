@@ -63,7 +63,7 @@ def short_jobs(port: str, ca_file: str, cert_file: str, key_file: str) -> None:
     asyncio.run(schedule())
 
 
-def fleet(address: str, token: str, service: str, count: str, *files: str) -> None:
+def fleet(address: str, service: str, count: str, *files: str) -> None:
     """Keeps instances registered, each on a connection of its own."""
     logging.disable(logging.WARNING)  # Each program would report the loss of its node.
     starts = asyncio.Semaphore(12)
@@ -71,7 +71,7 @@ def fleet(address: str, token: str, service: str, count: str, *files: str) -> No
     async def program(port: int, registered: asyncio.Barrier, leave: asyncio.Event) -> None:
         async with AsyncExitStack() as stack:
             async with starts:
-                client = aio.connect(address, tls=Tls(*files), token=token, timeout_s=60)
+                client = aio.connect(address, tls=Tls(*files), timeout_s=60)
                 await stack.enter_async_context(client)
                 await stack.enter_async_context(
                     client.register(service, "127.0.0.1", port, disconnect_grace_s=FLEET_GRACE_S)

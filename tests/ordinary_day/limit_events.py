@@ -43,17 +43,16 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
 
     async def start(port: int) -> AsyncExitStack:
         program = await stack.enter_async_context(AsyncExitStack())
-        client = await program.enter_async_context(day.production.connect("shop", token))
+        client = await program.enter_async_context(day.production.connect("lab"))
         await program.enter_async_context(client.register("lab", HOST, port, ttl_s=TTL_S))
         return program
 
     async with AsyncExitStack() as stack:
-        token = await stack.enter_async_context(day.production.team("lab"))
         instances = [await start(port) for port in ports]
         stack.enter_context(day.judge.during(FULL_QUOTA))
         await root.set_quota(user="lab", sessions=len(ports))
         for _ in range(random.randint(2, 4)):
-            worker = await stack.enter_async_context(day.production.connect("shop", token))
+            worker = await stack.enter_async_context(day.production.connect("lab"))
             # A write without a number is not repeated if its node stops.
             with day.judge.call("a worker at its team's quota", RESTART):
                 await worker.put("/lab/last-job", "done")

@@ -10,7 +10,14 @@ from functools import partial
 
 from tests.monitoring.prometheus import Prometheus
 from tests.ordinary_day.day import Day
-from tests.ordinary_day.judge import DELAY, RECEIVER_DOWN, RENEWAL, RESTART, STARVATION
+from tests.ordinary_day.judge import (
+    DELAY,
+    RECEIVER_DOWN,
+    RENEWAL,
+    RESTART,
+    STARVATION,
+    UNTRUSTED_CLIENT,
+)
 from tests.ordinary_day.production import coordinator
 
 INTERVAL_S = 5
@@ -32,16 +39,21 @@ WARNINGS = {
     "disk-latency": (STARVATION,),
     "expiry": (DELAY, STARVATION),
     "certificates": (RENEWAL,),
+    "authorities": (UNTRUSTED_CLIENT,),
 }
 """The triggers during which a check of `doctor` may fail. While a member is stopped, it has to say so."""
-BRIEFLY_DOWN = ("service reports has no", "service shop has no")
-"""All instances of these services are critical for a few seconds, as at their start. That must not fire an alert."""
+BRIEF = (
+    *(f"service {name} has no" for name in ("reports", "shop", "thumbnails")),
+    "QUOTA_EXCEEDED",
+)
+"""These services are down for a few seconds, and a quota refuses a few sessions. That must not fire an alert."""
 REAL = (
     "service printer ",
     "service workers ",
     "/queues/shop.backlog/",
     "/services/shop/",
     "user lab ",
+    "for sessions refuses",
 )
 """Events really take these services down for a long time, and fill the quotas of these prefixes and users."""
 
@@ -53,7 +65,7 @@ async def read_alerts(day: Day, prometheus: Prometheus) -> None:
             summary = alert["annotations"]["summary"]
             judge.note(f"{name} is {alert['state']}: {summary}")
             ends = judge.deadline(judge.last(*PENDING.get(name, ())), 3 * INTERVAL_S)
-            brief = judge.clock.now <= ends or any(each in summary for each in BRIEFLY_DOWN)
+            brief = judge.clock.now <= ends or any(each in summary for each in BRIEF)
             judge.require(
                 (alert["state"] == "pending" and brief)
                 or (name in OVERLOAD and judge.last(STARVATION) > 0)

@@ -9,8 +9,7 @@ import signal
 import sys
 import tempfile
 import tomllib
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +56,9 @@ SERVICES = {
 }
 """The services of each team. A team is a user with a certificate, and a role of the same name."""
 OWNERS = {service: team for team, services in SERVICES.items() for service in services}
+SMALL_TEAMS = ("lab", "edge")
+"""Each of these teams has one service of its own name, and runs programs only during an event."""
+CERTIFIED = (*SERVICES, *SMALL_TEAMS, "agent")
 GRANTS = {
     "shop": [
         "--app shop --discover payments --discover ledger --settings orders --settings invoices",
@@ -70,6 +72,7 @@ GRANTS = {
         *(f"--register {each} --discover {each}" for each in SERVICES["bank"]),
         *(f"read-write {Etcd.PREFIX}{each}/ --prefix" for each in ("rates", "scoring")),
     ],
+    **{team: [f"--app {team}"] for team in SMALL_TEAMS},
     "agent": ["--machine host1"],
     "dns": ["--discover-all"],
 }
@@ -158,7 +161,6 @@ class Production(AsyncExitStack):
         for process in self.processes:
             process.source = source
         self.endpoints = [node.client for node in self.nodes]
-        self._commands = asyncio.Lock()
         self.tls: dict[str, Tls] = {}
         self.tokens: dict[str, str] = {}
         self.clients: dict[str, aio.Client] = {}
@@ -168,9 +170,7 @@ class Production(AsyncExitStack):
         hosts = [f"{node.name}.example.test" for node in self.nodes]
         await coordinator("init", "--dir", self.setup, "--alias", NAME, *hosts)
         admin = self.setup / "admin"
-        await asyncio.gather(
-            *[coordinator("certs", "user", admin, u) for u in (*SERVICES, "agent")]
-        )
+        await asyncio.gather(*[coordinator("certs", "user", admin, u) for u in CERTIFIED])
         shutil.copy(admin / "ca.pem", self.bundle)
         self.hand_out_certificates()
         for process in self.processes:
@@ -188,22 +188,12 @@ class Production(AsyncExitStack):
         """Gives the users' current certificates to the programs that start from now on."""
         copy = Path(tempfile.mkdtemp(prefix="users-", dir=self.folder))
         shutil.copytree(self.setup / "admin", copy, dirs_exist_ok=True)
-        for user in ("root", "agent", *SERVICES):
+        for user in ("root", *CERTIFIED):
             names = "ca.pem", f"user-{user}.pem", f"user-{user}.key"
             self.tls[user] = Tls(*(str(copy / name) for name in names))
 
-    def connect(self, user: str, token: str | None = None) -> aio.Client:
-        """Connects with a user's certificate. A token takes precedence over that user."""
-        return aio.connect(self.endpoints, tls=self.tls[user], token=token, timeout_s=SETTLE_S)
-
-    @asynccontextmanager
-    async def team(self, name: str) -> AsyncIterator[str]:
-        """Adds a further team for a while, and yields its token. Its application and its service have its name."""
-        admin = self.clients["root"]
-        await self._add_user(name, [f"--app {name}"])
-        yield (await admin.create_api_token(name)).secret
-        await admin.delete_user(name)
-        await admin.delete_role(name)
+    def connect(self, user: str) -> aio.Client:
+        return aio.connect(self.endpoints, tls=self.tls[user], timeout_s=SETTLE_S)
 
     def session(self, tls: Tls, **connector: Any) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -219,10 +209,7 @@ class Production(AsyncExitStack):
 
     async def coordctl(self, *words: str) -> str:
         """Runs a command as the administrator, and returns its output."""
-        # The runner replaces `sys.stdout`, so only one command may run at a time.
-        async with self._commands:
-            arguments = [*words, *self.options("root")]
-            done = await asyncio.to_thread(CliRunner().invoke, root, arguments)
+        done = await asyncio.to_thread(CliRunner().invoke, root, [*words, *self.options("root")])
         assert done.exit_code == 0, done.output
         return done.stdout
 
@@ -248,18 +235,14 @@ class Production(AsyncExitStack):
         file.write_text("".join(f"{key} = {json.dumps(v)}\n" for key, v in settings.items()))
         node.arguments = ["serve", "--config", str(file)]
 
-    async def _add_user(self, name: str, grants: list[str]) -> None:
-        admin = self.clients["root"]
-        await admin.add_role(name)
-        await admin.add_user(name)
-        await admin.grant_role(name, name)
-        for grant in grants:
-            await self.coordctl("role", "grant", name, *grant.split())
-
     async def _add_teams(self) -> None:
         admin = self.clients["root"]
         for name, grants in GRANTS.items():
-            await self._add_user(name, grants)
+            await admin.add_role(name)
+            await admin.add_user(name)
+            await admin.grant_role(name, name)
+            for grant in grants:
+                await self.coordctl("role", "grant", name, *grant.split())
         for team in SERVICES:
             self.tokens[team] = (await admin.create_api_token(team)).secret
             await admin.set_quota(user=team, sessions=200, watches=200, writes_per_s=1000)

@@ -25,16 +25,13 @@ async def restart_proxy(day: Day, random: Random, programs: int, greeting_s: flo
     async def sessions() -> set[int]:
         return {each.session for each in await day.clients["root"].instances(TEAM)}
 
-    tls, node = day.production.tls["shop"], random.choice(day.production.nodes)
+    tls, node = day.production.tls[TEAM], random.choice(day.production.nodes)
     way = Direction()
     proxy = day.link(f"{HOST}:{node.ports['client']}", way, way)
     await proxy.start()
     day.push_async_callback(proxy.stop)
     address, files = proxy.address.replace(HOST, NAME), (tls.ca_file, tls.cert_file, tls.key_file)
-    async with (
-        day.production.team(TEAM) as token,
-        batch_job(day, "fleet", address, token, TEAM, programs, *files),
-    ):
+    async with batch_job(day, "fleet", address, TEAM, programs, *files):
         before = await sessions()
         with day.judge.during(PROXY_RESTART):
             proxy.cut = True
