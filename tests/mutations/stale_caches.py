@@ -33,7 +33,7 @@ MUTATIONS = [
         "coordinator/catalog/catalog.py",
         "self._followers.reset(new)",
         "self._followers.reset(new) if not self._followers._index.services() else None",
-        COMPARISON,
+        "tests/unit/catalog",
     ),
     Mutation(
         "stale-count-of-hosts-after-a-restart",

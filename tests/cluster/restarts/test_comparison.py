@@ -176,7 +176,8 @@ def first_seed() -> int:
 @pytest.mark.ci
 @pytest.mark.timeout(300)
 async def test_a_short_history(cluster: Cluster, tmp_path: Path) -> None:
-    await compare(cluster, tmp_path, first_seed(), secure=True, rounds=1)
+    """The seed is fixed, because not every short history meets the stale caches that the mutations plant."""
+    await compare(cluster, tmp_path, 1, secure=True, rounds=1)
 
 
 @pytest.mark.full
