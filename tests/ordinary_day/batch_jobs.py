@@ -22,7 +22,8 @@ from coordinator_client import Tls, aio
 
 JOBS, JOBS_EVERY_S = 250, 4
 LOOKUPS_PER_S = 500
-FLEET_GRACE_S = 3
+FLEET_TTL_S, FLEET_GRACE_S = 30, 3
+"""The TTL outlasts the return of a whole fleet on a starved machine, so that only the grace is tried."""
 NEIGHBOUR = "127.0.0.7"
 SERVING = b"\0\0\0\0\2\x08\1"
 ended = threading.Event()
@@ -74,7 +75,13 @@ def fleet(address: str, service: str, count: str, *files: str) -> None:
                 client = aio.connect(address, tls=Tls(*files), timeout_s=60)
                 await stack.enter_async_context(client)
                 await stack.enter_async_context(
-                    client.register(service, "127.0.0.1", port, disconnect_grace_s=FLEET_GRACE_S)
+                    client.register(
+                        service,
+                        "127.0.0.1",
+                        port,
+                        ttl_s=FLEET_TTL_S,
+                        disconnect_grace_s=FLEET_GRACE_S,
+                    )
                 )
             await registered.wait()
             await leave.wait()

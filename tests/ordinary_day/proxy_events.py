@@ -33,6 +33,7 @@ async def restart_proxy(day: Day, random: Random, programs: int, greeting_s: flo
     address, files = proxy.address.replace(HOST, NAME), (tls.ca_file, tls.cert_file, tls.key_file)
     async with batch_job(day, "fleet", address, TEAM, programs, *files):
         before = await sessions()
+        assert len(before) == programs
         with day.judge.during(PROXY_RESTART):
             proxy.cut = True
             way.flowing.clear()
@@ -42,7 +43,7 @@ async def restart_proxy(day: Day, random: Random, programs: int, greeting_s: flo
             await asyncio.sleep(greeting_s)
             proxy.heal()
             await asyncio.sleep(RETURN_S)
-        lost = programs - len(before & await sessions())
+        lost = len(before - await sessions())
         day.judge.require(not lost, "live programs behind a proxy lost their sessions", lost)
 
 
