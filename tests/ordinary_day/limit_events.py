@@ -41,9 +41,15 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
     """A team's instances use all its sessions. Its workers write, and then the instances restart in turn."""
     root, ports = day.clients["root"], range(1, 4)
 
+    async def connect(program: AsyncExitStack) -> aio.Client:
+        """A node checks quotas against its own state. The read makes it catch up, as it would during a real start."""
+        client = await program.enter_async_context(day.production.connect("lab"))
+        await client.get("/lab/settings")
+        return client
+
     async def start(port: int) -> AsyncExitStack:
         program = await stack.enter_async_context(AsyncExitStack())
-        client = await program.enter_async_context(day.production.connect("lab"))
+        client = await connect(program)
         await program.enter_async_context(client.register("lab", HOST, port, ttl_s=TTL_S))
         return program
 
@@ -52,7 +58,7 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
         stack.enter_context(day.judge.during(FULL_QUOTA))
         await root.set_quota(user="lab", sessions=len(ports))
         for _ in range(random.randint(2, 4)):
-            worker = await stack.enter_async_context(day.production.connect("lab"))
+            worker = await connect(stack)
             # A write without a number is not repeated if its node stops.
             with day.judge.call("a worker at its team's quota", RESTART):
                 await worker.put("/lab/last-job", "done")
