@@ -205,7 +205,8 @@ class Catalog:
         """Like `failed`, but chooses among the given services, up to `FAILED_SERVICES_MAX` of each kind."""
 
         def down_s(name: str) -> float:
-            # The service may have been down before this member started, and is so at least since its last change.
+            # The index knows only since when this member has seen the service down. The outage may be older than
+            # this member's start, but it has lasted at least since the service last changed.
             unchanged_s = self._node.ages.age_ms(self._index.revision_of(name)) / 1000
             return max(monotonic() - self._index.down[name], unchanged_s)
 

@@ -49,7 +49,8 @@ class IndirectProbes:
         self, scheduled: ScheduledCheck, check: Check, began: float, probed: Callable[[bool], None]
     ) -> str | None:
         """Like `Prober.probe`. Calls `probed` when this node's own probe is over, with whether that probe failed."""
-        # A slow target gets its whole timeout if it is unhealthy already, or if another member has just reached it.
+        # The other members get more than `CONFIRM_S` if the instance is unhealthy already, so that waiting hides
+        # nothing, or if one of them reached it in the last run.
         patient = scheduled.counter.status not in HEALTHY or scheduled.reached_by is not None
         # If the last run could not connect, the others probe at the same time as this node, which saves a timeout.
         asked = self._ask(scheduled, check, began) if scheduled.unreached else {}

@@ -397,7 +397,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
     delegated: DelegatedReport | None = None
     arrived_ms: int | None = None
-    """How many milliseconds ago many clients last connected to the sender at once; None from earlier releases."""
+    """The age of the sender's `Load.arrived_at`; None if it has had no such wave, or runs an earlier release."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -56,6 +56,7 @@ class Model:
     def gone_by(self, life: Life) -> float:
         if life.gone_within_s and self._judge.last(*LATER_EXPIRY) >= life.ended - 1:
             # A new leader starts the TTL again, and a stream that a stopping node has ended starts no grace.
+            # After a proxy's restart, the leader waits for all sessions that were silent then.
             bound_s = max(TTL_S, life.gone_within_s)
             return self._judge.deadline(life.ended, bound_s, *LATER_EXPIRY)
         return self._judge.deadline(life.ended, life.gone_within_s)

@@ -67,7 +67,7 @@ class Space:
         self._disk_free = disk_free if self._free_min else None
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
-        # A restart forgets an earlier excess, so writes then pass until the state exceeds the whole quota again.
+        # A restart forgets that the state has exceeded its quota. That only lets writes pass until it does so again.
         self._over = False
         self._measured_at = -1
         self._unknown = False
