@@ -30,7 +30,8 @@ NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:-]{0,127}")
 def shown(value: object) -> str:
     """Formats a value for an error message, as one short line."""
     if isinstance(value, str):
-        # Correct calls also come here with their names, and must not lose a signal handler's ValueError.
+        # Calls without an error also format text, such as the keys in `pairs` and the name of a missing flag.
+        # The `except` below would swallow a ValueError that a signal handler raises during such a call.
         line = repr(value)
     else:
         try:
