@@ -116,11 +116,31 @@ def test_the_manual_names_only_routes_that_exist(shared_cluster: Cluster) -> Non
     assert not named - {f"{API}/keys/"}, "routes that don't exist"
 
 
+def test_a_url_beyond_its_limit_is_refused_in_plain_text(shared_cluster: Cluster) -> None:
+    def ask(size_bytes: int) -> httpx.Response:
+        return httpx.get(url(shared_cluster, 1) + f"{API}/keys/".ljust(size_bytes, "k"))
+
+    within, beyond = ask(8 * 1024 - len("GET  HTTP/1.1")), ask(8 * 1024 + 1)
+    assert within.json()["reason"]
+    assert beyond.status_code == 400
+    assert beyond.headers["content-type"].startswith("text/plain")
+
+
 @pytest.mark.full
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not SCHEMATHESIS, reason="`make test-all` installs schemathesis")
-def test_no_request_makes_a_node_fail(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """Sends requests that schemathesis generates from the OpenAPI description: valid, invalid, and sequences."""
+@pytest.mark.parametrize("long_urls", [False, True], ids=["short_urls", "long_urls"])
+def test_no_request_makes_a_node_fail(
+    shared_cluster: Cluster, tmp_path: Path, long_urls: bool
+) -> None:
+    """Sends requests that schemathesis generates from the OpenAPI description: valid, invalid, and sequences.
+
+    Parameters at their bounds can make a URL too long, which is refused in plain text. So the bodies of the responses
+    are compared with the description only in the run that keeps the parameters short.
+    """
+    checks = ["not_a_server_error", "status_code_conformance"]
+    if not long_urls:
+        checks += ["content_type_conformance", "response_schema_conformance"]
     assert SCHEMATHESIS
     address = url(shared_cluster, 1)
     description = httpx.get(f"{address}{API}/openapi.json").json()
@@ -133,8 +153,8 @@ def test_no_request_makes_a_node_fail(shared_cluster: Cluster, tmp_path: Path) -
             for parameter in operation["parameters"]:
                 if parameter["name"] == "wait":
                     parameter |= {"required": True, "schema": {"const": 0}}
-                # A character takes up to 12 bytes of a URL, and a URL beyond its limit is refused in plain text.
-                if parameter["schema"].get("maxLength", 0) > 128:
+                # A character takes up to 12 bytes of a URL.
+                if not long_urls and parameter["schema"].get("maxLength", 0) > 128:
                     parameter["schema"]["maxLength"] = 128
     # schemathesis can't generate lines of JSON, only arbitrary bytes.
     body = description["paths"][f"{API}/import"]["post"]["requestBody"]
@@ -143,8 +163,7 @@ def test_no_request_makes_a_node_fail(shared_cluster: Cluster, tmp_path: Path) -
     file.write_text(json.dumps(description))
     options = {
         "--url": address,
-        "--checks": "not_a_server_error,status_code_conformance,content_type_conformance,"
-        "response_schema_conformance",
+        "--checks": ",".join(checks),
         "--max-examples": "25",
         "--request-timeout": "15",
         "--warnings": "off",
