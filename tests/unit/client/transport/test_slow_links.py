@@ -96,7 +96,7 @@ async def test_a_large_answer_crosses_a_slow_link_once(far, links, blocking, cap
 
 
 async def test_a_write_in_a_pipeline(front_only, far, links, caplog):
-    # The server of grpcio does not confirm the parts of such a request, so the client sees no progress there.
+    # With the server of grpcio, such a write does not get its whole timeout; the manual states that limit.
     with crossing_once(links, 250_000):
         await run(far.put, "/large", os.urandom(250_000))
     assert not caplog.records
