@@ -54,6 +54,8 @@ class Day(AsyncExitStack):
         """When each application's settings were changed."""
         self.webhook_statuses: list[int] = []
         """The errors with which the webhook's receiver answers its next requests."""
+        self.webhook_delay_s = 0.0
+        """How long a fault of the network may hold up a request of the webhook before it reaches the receiver."""
         self.restartable = production.nodes
         """The nodes without which the others are still a majority."""
         self._open = True

@@ -219,7 +219,8 @@ async def changed_settings(day: Day, random: Random) -> None:
 async def deployment_of_the_webhook_receiver(day: Day, random: Random) -> None:
     with day.judge.during(judge.RECEIVER_DOWN):
         day.webhook_statuses += [504] * 3
-        await day.judge.expect("the webhook retries", lambda: not day.webhook_statuses, 15, RESTART)
+        bound = 15 + 3 * day.webhook_delay_s, RESTART
+        await day.judge.expect("the webhook retries", lambda: not day.webhook_statuses, *bound)
 
 
 # Neighbours are busy.

@@ -30,6 +30,7 @@ UNTRUSTED_CLIENT = "a client of an untrusted authority"
 DEAD_TARGETS = "many checks that time out"
 SHORT_JOBS = "many TLS handshakes"
 PROXY_RESTART = "the restart of a proxy"
+FLEET_RETURNS = "hundreds of TLS handshakes at once on one node"
 FULL_QUOTA = "a team at its quota of sessions"
 BROKEN_LINK = "a broken link between two zones"
 LATER_EXPIRY = RESTART, NEW_LEADER, PROXY_RESTART

@@ -15,6 +15,10 @@ from tests.ordinary_day.production import NAME
 from tests.ordinary_day.safeguards import scrape
 from tests.support.name_servers import NameServers, inside
 
+LOOKUP_S = 5
+"""The resolver's default timeout for one name server, in resolv.conf(5)."""
+WEBHOOK_REQUEST_S = 10
+"""The default of `webhook_request_ms`, after which a node that can't reach the receiver asks another member."""
 FIRST_USER = 60_001
 SILENCE = "lookup 100"
 """This routing table sends all packets into a cable at whose end nobody listens."""
@@ -36,6 +40,7 @@ async def dead_name_server(day: Day) -> None:
     servers = day.enter_context(NameServers())
     servers.addresses[NAME], servers.silent = [HOST], {1}
     subprocess.run(["mount", "--bind", "/dev/null", "/etc/hosts"], check=True)
+    day.webhook_delay_s = LOOKUP_S
     day.callback(was_felt)
 
 
@@ -76,4 +81,5 @@ async def broken_link(day: Day) -> None:
     Path("/proc/sys/net/ipv4/conf/default/route_localnet").write_text("1")
     day.enter_context(day.judge.during(BROKEN_LINK))
     subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
+    day.webhook_delay_s = WEBHOOK_REQUEST_S
     day.callback(was_felt)

@@ -10,7 +10,7 @@ from tests.faults.links import Direction
 from tests.ordinary_day.batch_jobs import FLEET_GRACE_S
 from tests.ordinary_day.day import Day
 from tests.ordinary_day.events import MACHINE, batch_job, event
-from tests.ordinary_day.judge import PROXY_RESTART
+from tests.ordinary_day.judge import FLEET_RETURNS, PROXY_RESTART
 from tests.ordinary_day.production import NAME
 
 TEAM = "edge"
@@ -55,5 +55,9 @@ async def proxy_restarts(day: Day, random: Random) -> None:
 
 @event(MACHINE, long_only=True)
 async def proxy_restarts_under_a_slow_fleet(day: Day, random: Random) -> None:
-    """The programs connect again within their grace, but their first keep-alives come after it."""
-    await restart_proxy(day, random, 300, FLEET_GRACE_S)
+    """The programs connect again within their grace, but their first keep-alives come after it.
+
+    Beside other work, their handshakes can really overload the node. It may then shed connections, but lose no session.
+    """
+    with day.judge.during(FLEET_RETURNS):
+        await restart_proxy(day, random, 300, FLEET_GRACE_S)

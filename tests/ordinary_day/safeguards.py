@@ -16,6 +16,7 @@ from tests.ordinary_day.judge import (
     DEAD_TARGETS,
     DELAY,
     DNS_FLOOD,
+    FLEET_RETURNS,
     FULL_QUOTA,
     NEW_LEADER,
     PROXY_RESTART,
@@ -53,8 +54,8 @@ METRICS = {
     "stale$": (STARVATION, RESTART),
     "trouble": (STARVATION, RESTART),
     "certificate_reload_failing": (RENEWAL,),
-    "webhook_requests_failed_total": (RECEIVER_DOWN,),
-    'webhooks{state="failing"': (RECEIVER_DOWN,),
+    "webhook_requests_failed_total": (RECEIVER_DOWN, BROKEN_LINK),
+    'webhooks{state="failing"': (RECEIVER_DOWN, BROKEN_LINK),
     'front_connections_total{fate="(refused|silent|stalled)"': (),
     'zookeeper_disconnects_total{reason="(silent|too_slow|no_leader)"': (),
     'quota_refusals_total{.*resource="sessions"': (FULL_QUOTA,),
@@ -88,9 +89,10 @@ MESSAGES = {
     "this node can't reach an instance|.* nothing was heard from it": (BROKEN_LINK,),
     "health checks wait": (DEAD_TARGETS,),
     "DNS answers are truncated": (DNS_FLOOD,),
-    "a webhook (can't be delivered|tries a smaller request)": (RECEIVER_DOWN,),
+    "a webhook (can't be delivered|tries a smaller request)": (RECEIVER_DOWN, BROKEN_LINK),
     "refused a client's TLS handshake": (UNTRUSTED_CLIENT,),
     ".*(publishers don't wait|slots was not confirmed)": (STARVATION, RESTART),
+    ".* sheds load: connections": (FLEET_RETURNS,),
     ".*(sheds load|because of a limit|surplus data|silent for too long)|changed a rollout": (),
 }
 """The same for the log. Any other warning or error is a finding, too, unless it is one of the REMARKS."""
@@ -141,7 +143,7 @@ async def read_log(day: Day, process: Process, log: BinaryIO) -> None:
     log.seek(-len(unfinished), os.SEEK_CUR)
     for line in map(bytes.decode, lines):
         entry = json.loads(line) if line.startswith("{") else {"event": line, "level": "error"}
-        message = entry["event"]
+        message = entry["event"] + (f": {entry['what']}" if "what" in entry else "")
         triggers = triggers_of(message, MESSAGES)
         if triggers is not None or (entry["level"] != "info" and not message.startswith(REMARKS)):
             acts(day, message, triggers or (), f"{process.name}: {line.strip()}")
