@@ -46,6 +46,8 @@ async def link_to_one_node_is_slow(day: Day, random: Random) -> None:
     """A transfer over that link would take twice the timeout, so each call must go on to another node."""
     value, timeout_s = random.randbytes(SIZE_BYTES), 5
     async with linked(day) as (client, links):
+        # The first write opens a session. If that took a fifth of the timeout, no time would be kept for another node.
+        await client.put(KEY, b"")
         links[0].bytes_per_s = SIZE_BYTES / (2 * timeout_s)
         await client.put(KEY, value, timeout_s=timeout_s)
         found = await client.get(KEY, timeout_s=timeout_s)
