@@ -44,6 +44,8 @@ SHOWS_FOR_S = {
 """These causes show only towards the end of the TTL that they have extended, up to this long afterwards."""
 BRIEF_OVERLOAD_S = 1
 """Ordinary work delays a node's event loop for moments, which the day's clock can't see, and which extend TTLs."""
+SIMULTANEOUS_LOGINS = 1
+"""Every login with a password waits for a moment, so a scrape may see one although no queue has formed."""
 METRICS = {
     'sessions_postponed{cause="overload"': (DELAY, SHORT_JOBS, RESTART, PROXY_RESTART),
     'sessions_postponed{cause="silent_member"': (DELAY, RESTART),
@@ -129,6 +131,8 @@ async def read_metrics(day: Day, node: Process, before: dict[str, float]) -> Non
         day.judge.happened(NEW_LEADER)
     if now["session_postponement_seconds"] < BRIEF_OVERLOAD_S:
         now['sessions_postponed{cause="overload"}'] = 0
+    if now.get("logins_waiting", 0) <= SIMULTANEOUS_LOGINS:
+        now["logins_waiting"] = 0
     for series, value in now.items():
         quiet = before.get(series, 0) if "_total" in series else 0
         if value > quiet and (triggers := triggers_of(series, METRICS)) is not None:
