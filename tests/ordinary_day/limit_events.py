@@ -47,11 +47,27 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
         await client.get("/lab/settings")
         return client
 
+    async def close_spare_sessions() -> bool:
+        """A registration whose node was slow has opened two sessions, and the manual says that both count.
+
+        The sessions of the workers have no service, so a refusal that they cause stays a finding.
+        """
+        own = [each for each in await root.sessions() if each.metadata.get("service") == "lab"]
+        spare = [each.id for each in own if not each.key_count]
+        for id in spare:
+            await root.close_session(id)
+        return bool(spare)
+
     async def start(port: int) -> AsyncExitStack:
         program = await stack.enter_async_context(AsyncExitStack())
         client = await connect(program)
-        await program.enter_async_context(client.register("lab", HOST, port, ttl_s=TTL_S))
-        return program
+        while True:
+            try:
+                await program.enter_async_context(client.register("lab", HOST, port, ttl_s=TTL_S))
+                return program
+            except aio.LimitExceeded:
+                if not await close_spare_sessions():
+                    raise
 
     async with AsyncExitStack() as stack:
         instances = [await start(port) for port in ports]
