@@ -40,6 +40,7 @@ async def backlog_at_its_quota(day: Day, random: Random) -> None:
 async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
     """A team's instances use all its sessions. Its workers write, and then the instances restart in turn."""
     root, ports = day.clients["root"], range(1, 4)
+    used: set[int] = set()
 
     async def connect(program: AsyncExitStack) -> aio.Client:
         """A node checks quotas against its own state. The read makes it catch up, as it would during a real start."""
@@ -48,12 +49,12 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
         return client
 
     async def close_spare_sessions() -> bool:
-        """A registration whose node was slow has opened two sessions, and the manual says that both count.
+        """Closes the unused sessions that registrations leave behind if a node is slow; returns whether there were any.
 
-        The sessions of the workers have no service, so a refusal that they cause stays a finding.
+        The session of a worker or of a stopped instance stays open, so a refusal that it causes fails the test.
         """
         own = [each for each in await root.sessions() if each.metadata.get("service") == "lab"]
-        spare = [each.id for each in own if not each.key_count]
+        spare = [each.id for each in own if not each.key_count and each.id not in used]
         for id in spare:
             await root.close_session(id)
         return bool(spare)
@@ -79,6 +80,7 @@ async def deployment_at_a_quota_of_sessions(day: Day, random: Random) -> None:
             with day.judge.call("a worker at its team's quota", RESTART):
                 await worker.put("/lab/last-job", "done")
         for port, old in zip(ports, instances, strict=True):
+            used.update(each.session for each in await root.instances("lab"))
             await old.aclose()
             await start(port)
         listed = {each.port for each in await root.instances("lab")}
