@@ -30,8 +30,8 @@ NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:-]{0,127}")
 def shown(value: object) -> str:
     """Formats a value for an error message, as one short line."""
     if isinstance(value, str):
-        # Calls without an error also format text, such as the keys in `pairs` and the name of a missing flag.
-        # The `except` below would swallow a ValueError that a signal handler raises during such a call.
+        # Valid strings are formatted too, for example every metadata key of a registration. They stay out of the `try`
+        # below, which would also catch a ValueError from the program's signal handler, and so hide it from the program.
         line = repr(value)
     else:
         try:
