@@ -10,6 +10,7 @@ import atexit
 import contextlib
 import logging
 import math
+import threading
 from collections import deque
 from collections.abc import Sequence
 
@@ -29,17 +30,33 @@ class _Writer:
     def __init__(self) -> None:
         self._lines: deque[tuple[int, str]] = deque()
         self._mutex = signals.Mutex()
+        self._queued = threading.Lock()
+        """Held by the one thread that waits for the mutex, and that will log all lines added until then.
+
+        The caller of `add` never holds it, because a signal handler could interrupt that caller and leave it held.
+        """
         forks.register(self)
         atexit.register(self.flush)
 
     def restart_in_child(self) -> None:
         """Leaves the waiting lines to the parent; see `forks`."""
         self._lines.clear()
+        self._queued = threading.Lock()
 
     def add(self, level: int, text: str) -> None:
         """Logs a text as one line."""
         self._lines.append((level, " ".join(text.split())))
-        handover.detach(self.flush)
+        if not self._queued.locked():
+            handover.detach(self._flush_unless_queued)
+
+    def _flush_unless_queued(self) -> None:
+        """Keeps a slow handler from costing a thread for each line, when many nodes or instances fail at once."""
+        forks.check()
+        queued = self._queued
+        if queued.acquire(blocking=False):
+            with self._mutex:
+                queued.release()
+                self.flush()
 
     def flush(self) -> None:
         """Passes all waiting lines to the logger."""

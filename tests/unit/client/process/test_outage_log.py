@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
+import sys
 import threading
 
 import httpx
@@ -19,14 +20,14 @@ from coordinator_client import (
     connect,
     http_transport,
 )
-from coordinator_client._process import outage_log
+from coordinator_client._process import handover, outage_log
 from coordinator_client._services.grpc_channels.subchannels import (
     READY,
     TRANSIENT_FAILURE,
     SubchannelTable,
 )
 from coordinator_client._transport.failures import CANCELED, Failure
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 from tests.unit.client.services.grpc_channels.echoes import View, instance
 from tests.unit.client.stage import TTL_S, wait_renewed
 from tests.unit.client.web import WebServer
@@ -139,6 +140,23 @@ def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lin
         go_on.set()
         logging.getLogger(LOGGER).removeHandler(handler)
     assert len(lines()) == 2
+
+
+def test_lines_that_wait_for_a_handler_take_no_thread_each(lines):
+    go_on, emitted, handler = threading.Event(), [], logging.Handler()
+    handler.emit = lambda record: go_on.wait(60) and emitted.append(record.getMessage())
+    texts, before = [str(number) for number in range(200)], set(sys._current_frames())
+    logging.getLogger(LOGGER).addHandler(handler)
+    try:
+        for text in texts:
+            outage_log.writer.add(logging.WARNING, text)
+        wait_until(lambda: not handover._starting)
+        wait_until(lambda: len(set(sys._current_frames()) - before) <= 2)
+        go_on.set()
+        wait_until(lambda: emitted == texts)
+    finally:
+        go_on.set()
+        logging.getLogger(LOGGER).removeHandler(handler)
 
 
 @pytest.mark.parametrize("hindrance", ["lock", "factory"])
