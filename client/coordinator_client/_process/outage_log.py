@@ -14,7 +14,7 @@ import threading
 from collections import deque
 from collections.abc import Sequence
 
-from coordinator_client._process import forks, handover, signals
+from coordinator_client._process import forks, greenlets, handover, signals
 
 OUTAGES_MAX, PERIOD_S = 3, 300.0
 """At most `OUTAGES_MAX` outages of one node or instance are logged within `PERIOD_S`, so that flapping stays quiet."""
@@ -30,32 +30,32 @@ class _Writer:
     def __init__(self) -> None:
         self._lines: deque[tuple[int, str]] = deque()
         self._mutex = signals.Mutex()
-        self._queued = threading.Lock()
-        """Held by the one thread that waits for the mutex, and that will log all lines added until then.
-
-        The caller of `add` never holds it, because a signal handler could interrupt that caller and leave it held.
-        """
+        self._waiter = threading.Lock()
+        """Held by the one thread that waits for the mutex, which will log every line that is added meanwhile."""
         forks.register(self)
         atexit.register(self.flush)
 
     def restart_in_child(self) -> None:
         """Leaves the waiting lines to the parent; see `forks`."""
         self._lines.clear()
-        self._queued = threading.Lock()
+        self._waiter = threading.Lock()
 
     def add(self, level: int, text: str) -> None:
         """Logs a text as one line."""
         self._lines.append((level, " ".join(text.split())))
-        if not self._queued.locked():
-            handover.detach(self._flush_unless_queued)
+        # Signal handlers run inside greenlets, where their exceptions could leave `_waiter` held for ever.
+        if greenlets.uses_greenlets():
+            handover.detach(self.flush)
+        elif not self._waiter.locked():
+            handover.detach(self._flush_as_only_waiter)
 
-    def _flush_unless_queued(self) -> None:
-        """Keeps a slow handler from costing a thread for each line, when many nodes or instances fail at once."""
+    def _flush_as_only_waiter(self) -> None:
+        """Flushes unless another thread waits to do so. So a slow log handler holds two threads, not one per line."""
         forks.check()
-        queued = self._queued
-        if queued.acquire(blocking=False):
+        waiter = self._waiter  # A fork replaces the attribute.
+        if waiter.acquire(blocking=False):
             with self._mutex:
-                queued.release()
+                waiter.release()
                 self.flush()
 
     def flush(self) -> None:
@@ -63,8 +63,9 @@ class _Writer:
         forks.check()
         with self._mutex:
             while self._lines:
-                # The program's filters and its factory of records may fail outside of its requests.
-                with contextlib.suppress(Exception):
+                # The program's filters and its factory of records may fail outside of its requests, and a
+                # handler may call `sys.exit`.
+                with contextlib.suppress(Exception, SystemExit):
                     _log.log(*self._lines.popleft())
 
 

@@ -142,6 +142,10 @@ def test_a_handler_that_blocks_holds_up_no_call_and_no_session(stage_thread, lin
     assert len(lines()) == 2
 
 
+def all_threads_have_begun():
+    return not any(begun.locked() for begun in handover._starting.copy())
+
+
 def test_lines_that_wait_for_a_handler_take_no_thread_each(lines):
     go_on, emitted, handler = threading.Event(), [], logging.Handler()
     handler.emit = lambda record: go_on.wait(60) and emitted.append(record.getMessage())
@@ -150,12 +154,28 @@ def test_lines_that_wait_for_a_handler_take_no_thread_each(lines):
     try:
         for text in texts:
             outage_log.writer.add(logging.WARNING, text)
-        wait_until(lambda: not handover._starting)
+        wait_until(all_threads_have_begun)
         wait_until(lambda: len(set(sys._current_frames()) - before) <= 2)
         go_on.set()
         wait_until(lambda: emitted == texts)
+        outage_log.writer.add(logging.WARNING, "later")
+        wait_until(lambda: emitted[-1] == "later")
     finally:
         go_on.set()
+        logging.getLogger(LOGGER).removeHandler(handler)
+
+
+def test_a_handler_that_exits_strands_no_line(lines):
+    emitted, handler = [], logging.Handler()
+    handler.emit = lambda record: sys.exit(emitted.append(record))
+    logging.getLogger(LOGGER).addHandler(handler)
+    try:
+        with handler.lock:
+            for _ in range(200):
+                outage_log.writer.add(logging.WARNING, "line")
+            wait_until(all_threads_have_begun)
+        wait_until(lambda: len(emitted) == 200)
+    finally:
         logging.getLogger(LOGGER).removeHandler(handler)
 
 
