@@ -31,7 +31,7 @@ class _Writer:
         self._lines: deque[tuple[int, str]] = deque()
         self._mutex = signals.Mutex()
         self._waiter = threading.Lock()
-        """Held by the one thread that waits for the mutex, which will log every line that is added meanwhile."""
+        """A thread holds this lock while it waits for `_mutex`. That thread will also log the lines added meanwhile."""
         forks.register(self)
         atexit.register(self.flush)
 
@@ -43,14 +43,18 @@ class _Writer:
     def add(self, level: int, text: str) -> None:
         """Logs a text as one line."""
         self._lines.append((level, " ".join(text.split())))
-        # Signal handlers run inside greenlets, where their exceptions could leave `_waiter` held for ever.
+        # Under gevent or eventlet, `detach` starts a greenlet of the main thread, which signal handlers can interrupt.
+        # An exception from one could leave `_waiter` locked for ever, so that lock is not used there.
         if greenlets.uses_greenlets():
             handover.detach(self.flush)
         elif not self._waiter.locked():
             handover.detach(self._flush_as_only_waiter)
 
     def _flush_as_only_waiter(self) -> None:
-        """Flushes unless another thread waits to do so. So a slow log handler holds two threads, not one per line."""
+        """Calls `flush`, unless another thread is already waiting to call it.
+
+        A slow log handler thus blocks at most two threads, however many lines there are: one logs, and one waits.
+        """
         forks.check()
         waiter = self._waiter  # A fork replaces the attribute.
         if waiter.acquire(blocking=False):
@@ -63,8 +67,8 @@ class _Writer:
         forks.check()
         with self._mutex:
             while self._lines:
-                # The program's filters and its factory of records may fail outside of its requests, and a
-                # handler may call `sys.exit`.
+                # The program's filters and its factory of records may fail outside of its requests.
+                # One of its log handlers may call `sys.exit`, which must not keep the later lines from being logged.
                 with contextlib.suppress(Exception, SystemExit):
                     _log.log(*self._lines.popleft())
 
