@@ -24,7 +24,9 @@ V0_5_0 = "f180e1f8"
 V0_6_0 = "91d3367d"
 """Release 0.6.0. It supports version 5 of the state."""
 V0_7_0 = "5fbfda0d"
-"""The newest release, 0.7.0. It supports version 5 of the state."""
+"""Release 0.7.0. It supports version 5 of the state."""
+V0_8_0 = "de2d31a2"
+"""The newest release, 0.8.0. It supports version 5 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

@@ -39,7 +39,8 @@ RELEASES = [
     pytest.param(releases.V0_4_0, "0.4.0", 5, id="0.4.0"),
     pytest.param(releases.V0_5_0, "0.5.0", 5, id="0.5.0"),
     pytest.param(releases.V0_6_0, "0.6.0", 5, id="0.6.0"),
-    pytest.param(releases.V0_7_0, "0.7.0", 5, id="last"),
+    pytest.param(releases.V0_7_0, "0.7.0", 5, id="0.7.0"),
+    pytest.param(releases.V0_8_0, "0.8.0", 5, id="last"),
 ]
 """The releases, each with the version that it reports and its data format."""
 EXPIRY_S = 12.0
