@@ -67,8 +67,8 @@ class _Writer:
         forks.check()
         with self._mutex:
             while self._lines:
-                # The program's filters and its factory of records may fail outside of its requests.
-                # One of its log handlers may call `sys.exit`, which must not keep the later lines from being logged.
+                # The program's log filter or `LogRecord` factory may raise, for example if it expects a current web
+                # request, and its log handler may call `sys.exit`. The remaining lines must still be logged.
                 with contextlib.suppress(Exception, SystemExit):
                     _log.log(*self._lines.popleft())
 
