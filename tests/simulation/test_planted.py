@@ -29,7 +29,7 @@ from coordinator.state.consul.entries import EntryTransaction
 from coordinator.state.results import Problem
 from coordinator.state.sessions import Sessions, StoredResult
 from coordinator.state.stamp_time import StampTime
-from tests.simulation.__main__ import run_quietly
+from tests.simulation.seeds import run_quietly
 
 SEEDS = range(1, 501)
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.__main__ import describe, parse_seeds, replay_command
 from tests.simulation.profile import DAMAGES, FAULTS, SICKNESSES, profile_of
 from tests.simulation.scenario import Report, run_seed
+from tests.simulation.seeds import describe, parse_seeds, replay_command
 
 ROOT = Path(__file__).resolve().parents[2]
 

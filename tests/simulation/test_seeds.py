@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from tests.simulation.__main__ import describe, run_quietly
+from tests.simulation.seeds import describe, run_quietly
 
 pytestmark = pytest.mark.full
 
