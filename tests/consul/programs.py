@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -50,5 +51,8 @@ def fetch(port, path="/"):
     try:
         with opener.open(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
             return response.read().decode()
+    except urllib.error.HTTPError as error:
+        error.close()
+        return ""
     except OSError:
         return ""
