@@ -17,7 +17,7 @@ from coordinator_client._async.core.blocks import Iterating, Opening
 from coordinator_client._async.core.deadline import NEVER, Deadline
 from coordinator_client._async.core.watch import Watch, cleanup_of, defer_progress, next_batch
 from coordinator_client._model.values import EventBatch
-from coordinator_client._process import forks, uwsgi
+from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
 from coordinator_common import lazy
 from coordinator_common.logs import log as _log
@@ -124,7 +124,6 @@ class LiveView(Opening, Generic[Item]):
         self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
     ) -> None:
         """`title` names the view in messages. `worker_name` names the thread or task that reads the watch."""
-        uwsgi.require_threads(title)
         self._watch = watch
         self._title = title
         self._worker_name = worker_name

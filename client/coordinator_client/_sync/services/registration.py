@@ -27,7 +27,7 @@ from coordinator_client._model.compares import Compare, Key, selector
 from coordinator_client._model.operations import Delete, Get, Put
 from coordinator_client._model.values import Cause, Event, KeyValue
 from coordinator_client._model.watch_cursor import WatchSpec
-from coordinator_client._process import forks, signals, sigterm, uwsgi
+from coordinator_client._process import forks, signals, sigterm
 from coordinator_client._services.instances import (
     CheckResult,
     Instance,
@@ -148,7 +148,6 @@ class Registration(Opening, hints.ForAttributes):
         wait_s: float | None = None,
         writes: Writes | None = None,
     ) -> None:
-        uwsgi.require_threads("a registration")
         # Raises InvalidArgument now, not after a session was opened.
         self._definition = instance.to_json()
         self._definition_key = definition_key(instance.service, instance.id)

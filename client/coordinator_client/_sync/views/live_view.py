@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
-from coordinator_client._process import forks, signals, uwsgi
+from coordinator_client._process import forks, signals
 from coordinator_client._sync.core import callbacks
 from coordinator_client._sync.core.blocks import Iterating, Opening
 from coordinator_client._sync.core.deadline import NEVER, Deadline
@@ -125,7 +125,6 @@ class LiveView(Opening, Generic[Item]):
         self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
     ) -> None:
         """`title` names the view in messages. `worker_name` names the thread or task that reads the watch."""
-        uwsgi.require_threads(title)
         self._watch = watch
         self._title = title
         self._worker_name = worker_name

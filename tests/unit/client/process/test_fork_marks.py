@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 import coordinator_client
-from coordinator_client import NotUsableHere, aio
+from coordinator_client import aio
 from coordinator_client._process import forks, uwsgi
 from tests.unit.client.children import in_child, without_hooks
 
@@ -47,20 +47,6 @@ def test_a_descriptor_that_stands_for_another_file_is_left_alone():
         os.dup2(other.fileno(), one.fileno())
         descriptor.drop()
         assert os.path.sameopenfile(one.fileno(), other.fileno())
-
-
-def test_where_threads_do_not_run_the_error_names_the_option(blocking, monkeypatch):
-    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
-    for use in (
-        lambda: blocking.cache("/c/"),
-        lambda: blocking.discover("web"),
-        lambda: blocking.config("app"),
-        lambda: blocking.register("web", "127.0.0.1", 80),
-        blocking.flags,
-    ):
-        with pytest.raises(NotUsableHere, match="--enable-threads"):
-            use()
-    assert blocking.put("/a").revision
 
 
 def test_the_hook_for_uwsgi_keeps_that_of_the_program(monkeypatch):
