@@ -1,4 +1,4 @@
-# Every target first installs what it needs, so each works on a new machine with make and Python 3.11 or newer.
+# Every target first installs what it needs, so each works on a new machine with make and Python 3.15 or newer.
 # ARGS passes arguments to the program that a target runs: make test ARGS='-k watch -x', make run ARGS='--nodes 5'.
 
 PYTHON ?= python3
@@ -149,9 +149,9 @@ clean: ## Stop the cluster of this repository; delete its data, the virtual envi
 # Checks the Python that creates the virtual environments, because pip's own error messages are hard to understand.
 python:
 	@command -v $(PYTHON) >/dev/null || { \
-	    echo "$(PYTHON) is not installed. Install Python 3.11 or newer, or give its path: make PYTHON=/path/to/python3" >&2; exit 1; }
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	    echo "$$($(PYTHON) --version) is too old: Coordinator needs 3.11 or newer. Choose another: make PYTHON=python3.12" >&2; exit 1; }
+	    echo "$(PYTHON) is not installed. Install Python 3.15 or newer, or give its path: make PYTHON=/path/to/python3" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
+	    echo "$$($(PYTHON) --version) is too old: Coordinator needs Python 3.15 or newer. Install it (docs/start/install.md), and run: make PYTHON=python3.15" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	    echo "$(PYTHON) can't create virtual environments. On Debian and Ubuntu: apt install python3-venv" >&2; exit 1; }
 
@@ -192,8 +192,8 @@ $(DOCS_INSTALLED): $(INSTALLED)
 # conda-forge's Python is built with profile-guided optimization, unlike one that pyenv builds by default.
 $(BENCH_INSTALLED): pyproject.toml client/pyproject.toml $(PINS)
 	@test -x $(BENCH_ENV)/bin/python || { command -v micromamba >/dev/null && \
-	    micromamba create --yes --quiet --channel conda-forge --prefix '$(abspath $(BENCH_ENV))' python=3.14 pip; } || { \
-	    echo "micromamba is missing or can't install Python 3.14, so the benchmark uses $(PYTHON), which may be slower."; \
+	    micromamba create --yes --quiet --channel conda-forge --prefix '$(abspath $(BENCH_ENV))' python=3.15 pip; } || { \
+	    echo "micromamba is missing or can't install Python 3.15, so the benchmark uses $(PYTHON), which may be slower."; \
 	    $(MAKE) --no-print-directory python && $(PYTHON) -m venv --clear $(BENCH_ENV); }
 	@$(PINNED) $(INSTALL) $(BENCH_ENV) --root-user-action ignore -e './client[cli]' -e '.[dev,bench]'
 	@touch $@

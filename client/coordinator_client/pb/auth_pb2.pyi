@@ -41,7 +41,7 @@ class LoginRequest(_message.Message):
     user: str
     password: str
     allow_stale: bool
-    def __init__(self, user: _Optional[str] = ..., password: _Optional[str] = ..., allow_stale: bool = ...) -> None: ...
+    def __init__(self, user: _Optional[str] = ..., password: _Optional[str] = ..., allow_stale: _Optional[bool] = ...) -> None: ...
 
 class LoginResponse(_message.Message):
     __slots__ = ("header", "token", "ttl_ms")
@@ -75,7 +75,7 @@ class AuthStatusResponse(_message.Message):
     auth_revision: int
     user: str
     roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., enabled: bool = ..., auth_revision: _Optional[int] = ..., user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., auth_revision: _Optional[int] = ..., user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AuthEnableRequest(_message.Message):
     __slots__ = ()
@@ -93,7 +93,7 @@ class AddUserRequest(_message.Message):
     name: str
     password: str
     no_password: bool
-    def __init__(self, name: _Optional[str] = ..., password: _Optional[str] = ..., no_password: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., password: _Optional[str] = ..., no_password: _Optional[bool] = ...) -> None: ...
 
 class DeleteUserRequest(_message.Message):
     __slots__ = ("name",)
@@ -123,7 +123,7 @@ class GetUserResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     roles: _containers.RepeatedScalarFieldContainer[str]
     has_password: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., has_password: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., has_password: _Optional[bool] = ...) -> None: ...
 
 class ListUsersRequest(_message.Message):
     __slots__ = ("start_after",)
@@ -139,7 +139,7 @@ class ListUsersResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     users: _containers.RepeatedScalarFieldContainer[str]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., users: _Optional[_Iterable[str]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., users: _Optional[_Iterable[str]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class GrantRoleRequest(_message.Message):
     __slots__ = ("user", "role")
@@ -209,7 +209,7 @@ class ListTokensResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     tokens: _containers.RepeatedCompositeFieldContainer[ApiToken]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ApiToken, _Mapping]]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., tokens: _Optional[_Iterable[_Union[ApiToken, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class AddRoleRequest(_message.Message):
     __slots__ = ("name",)
@@ -251,7 +251,7 @@ class ListRolesResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     roles: _containers.RepeatedScalarFieldContainer[str]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., roles: _Optional[_Iterable[str]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class GrantPermissionRequest(_message.Message):
     __slots__ = ("role", "permission")
@@ -285,7 +285,7 @@ class ExplainResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     allowed: bool
     reason: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., allowed: bool = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., allowed: _Optional[bool] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AuditRequest(_message.Message):
     __slots__ = ("user", "prefix", "since_ms", "position")

@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import auth_pb2 as coordinator__client_dot_pb_dot_auth__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class AuthStub(object):
+class AuthStub:
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
     the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
     Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
@@ -154,7 +154,7 @@ class AuthStub(object):
                 _registered_method=True)
 
 
-class AuthServicer(object):
+class AuthServicer:
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
     the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
     Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.
@@ -436,7 +436,7 @@ def add_AuthServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Auth(object):
+class Auth:
     """Users, roles and their permissions. While authentication is on, each call needs a user: either a token of Login, in
     the metadata key `token`, or a client certificate whose common name is the user's name. All methods except Login,
     Logout and Status then need the role root, but callers may use GetUser and GetRole for their own user and roles.

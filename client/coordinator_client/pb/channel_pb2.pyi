@@ -73,7 +73,7 @@ class ChannelListResponse(_message.Message):
     patterns: _containers.RepeatedCompositeFieldContainer[PatternInfo]
     members: _containers.RepeatedCompositeFieldContainer[ChannelMember]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., channels: _Optional[_Iterable[_Union[ChannelInfo, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternInfo, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[ChannelMember, _Mapping]]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., channels: _Optional[_Iterable[_Union[ChannelInfo, _Mapping]]] = ..., patterns: _Optional[_Iterable[_Union[PatternInfo, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[ChannelMember, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class ChannelInfo(_message.Message):
     __slots__ = ("name", "subscribers", "rate")

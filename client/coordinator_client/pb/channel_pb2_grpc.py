@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import channel_pb2 as coordinator__client_dot_pb_dot_channel__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ChannelStub(object):
+class ChannelStub:
     """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
     nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """
@@ -53,7 +53,7 @@ class ChannelStub(object):
                 _registered_method=True)
 
 
-class ChannelServicer(object):
+class ChannelServicer:
     """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
     nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """
@@ -106,7 +106,7 @@ def add_ChannelServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Channel(object):
+class Channel:
     """Publish/subscribe channels. A message goes to everyone who is subscribed when it is published. Messages are stored
     nowhere, and each subscriber gets each message at most once. The messages of a publisher keep their order.
     """

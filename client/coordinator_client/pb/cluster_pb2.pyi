@@ -12,7 +12,7 @@ class StatusRequest(_message.Message):
     __slots__ = ("digest",)
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     digest: bool
-    def __init__(self, digest: bool = ...) -> None: ...
+    def __init__(self, digest: _Optional[bool] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
     __slots__ = ("header", "name", "version", "role", "leader_id", "leader_name", "term", "commit_index", "applied_index", "revision", "compacted_revision", "snapshot_index", "journal_size_bytes", "snapshot_size_bytes", "key_count", "session_count", "watch_count", "digest", "uptime_s", "state_size_bytes", "history_size_bytes", "state_size_bytes_max", "disk_free_bytes", "alarms", "format", "format_max", "format_held", "certificate_expiry_ms", "backup_time_ms", "staleness_s", "trouble")
@@ -90,7 +90,7 @@ class StatusResponse(_message.Message):
     backup_time_ms: int
     staleness_s: float
     trouble: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., certificate_expiry_ms: _Optional[int] = ..., backup_time_ms: _Optional[int] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[StatusResponse.Role, str]] = ..., leader_id: _Optional[int] = ..., leader_name: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., revision: _Optional[int] = ..., compacted_revision: _Optional[int] = ..., snapshot_index: _Optional[int] = ..., journal_size_bytes: _Optional[int] = ..., snapshot_size_bytes: _Optional[int] = ..., key_count: _Optional[int] = ..., session_count: _Optional[int] = ..., watch_count: _Optional[int] = ..., digest: _Optional[str] = ..., uptime_s: _Optional[float] = ..., state_size_bytes: _Optional[int] = ..., history_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., certificate_expiry_ms: _Optional[int] = ..., backup_time_ms: _Optional[int] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "member_id", "message")
@@ -158,7 +158,7 @@ class ExamineResponse(_message.Message):
         intermediates: _containers.RepeatedScalarFieldContainer[str]
         fault: str
         reload_error: str
-        def __init__(self, setting: _Optional[str] = ..., expires_s: _Optional[float] = ..., warn_s: _Optional[float] = ..., missing_host: _Optional[str] = ..., authorities: _Optional[_Iterable[str]] = ..., id: _Optional[str] = ..., revoked: bool = ..., issuer_ids: _Optional[_Iterable[str]] = ..., expiring_authority: _Optional[str] = ..., parents: _Optional[_Iterable[str]] = ..., intermediates: _Optional[_Iterable[str]] = ..., fault: _Optional[str] = ..., reload_error: _Optional[str] = ...) -> None: ...
+        def __init__(self, setting: _Optional[str] = ..., expires_s: _Optional[float] = ..., warn_s: _Optional[float] = ..., missing_host: _Optional[str] = ..., authorities: _Optional[_Iterable[str]] = ..., id: _Optional[str] = ..., revoked: _Optional[bool] = ..., issuer_ids: _Optional[_Iterable[str]] = ..., expiring_authority: _Optional[str] = ..., parents: _Optional[_Iterable[str]] = ..., intermediates: _Optional[_Iterable[str]] = ..., fault: _Optional[str] = ..., reload_error: _Optional[str] = ...) -> None: ...
     class Backups(_message.Message):
         __slots__ = ("interval_s", "newest_s", "error")
         INTERVAL_S_FIELD_NUMBER: _ClassVar[int]
@@ -227,7 +227,7 @@ class ExamineResponse(_message.Message):
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
         skipped_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.SkippedKey]
         tight_limits: _containers.RepeatedCompositeFieldContainer[ExamineResponse.TightLimit]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ...) -> None: ...
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: _Optional[bool] = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., memory_limit_bytes: _Optional[int] = ..., lookup_fault: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ..., tight_limits: _Optional[_Iterable[_Union[ExamineResponse.TightLimit, _Mapping]]] = ...) -> None: ...
     class TightLimit(_message.Message):
         __slots__ = ("kind", "user", "prefix", "resource", "used", "limit", "refused_for_s")
         KIND_FIELD_NUMBER: _ClassVar[int]
@@ -264,7 +264,7 @@ class ExamineResponse(_message.Message):
         owner: str
         failing_s: float
         gone: bool
-        def __init__(self, id: _Optional[str] = ..., owner: _Optional[str] = ..., failing_s: _Optional[float] = ..., gone: bool = ...) -> None: ...
+        def __init__(self, id: _Optional[str] = ..., owner: _Optional[str] = ..., failing_s: _Optional[float] = ..., gone: _Optional[bool] = ...) -> None: ...
     class LargeRange(_message.Message):
         __slots__ = ("start", "deleted", "used", "limit", "assumed")
         START_FIELD_NUMBER: _ClassVar[int]
@@ -277,7 +277,7 @@ class ExamineResponse(_message.Message):
         used: int
         limit: int
         assumed: bool
-        def __init__(self, start: _Optional[str] = ..., deleted: bool = ..., used: _Optional[int] = ..., limit: _Optional[int] = ..., assumed: bool = ...) -> None: ...
+        def __init__(self, start: _Optional[str] = ..., deleted: _Optional[bool] = ..., used: _Optional[int] = ..., limit: _Optional[int] = ..., assumed: _Optional[bool] = ...) -> None: ...
     class SkippedKey(_message.Message):
         __slots__ = ("key", "reason", "total")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -318,7 +318,7 @@ class ExamineResponse(_message.Message):
         vitals: ExamineResponse.Vitals
         clock_offset_s: float
         clock_error_s: float
-        def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., lag: _Optional[int] = ..., vitals: _Optional[_Union[ExamineResponse.Vitals, _Mapping]] = ..., clock_offset_s: _Optional[float] = ..., clock_error_s: _Optional[float] = ...) -> None: ...
+        def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., voter: _Optional[bool] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., lag: _Optional[int] = ..., vitals: _Optional[_Union[ExamineResponse.Vitals, _Mapping]] = ..., clock_offset_s: _Optional[float] = ..., clock_error_s: _Optional[float] = ...) -> None: ...
     class RaisedAlarm(_message.Message):
         __slots__ = ("kind", "member", "message")
         KIND_FIELD_NUMBER: _ClassVar[int]
@@ -351,7 +351,7 @@ class ExamineResponse(_message.Message):
         exists: bool
         count: int
         example: str
-        def __init__(self, service: _Optional[str] = ..., exists: bool = ..., count: _Optional[int] = ..., example: _Optional[str] = ...) -> None: ...
+        def __init__(self, service: _Optional[str] = ..., exists: _Optional[bool] = ..., count: _Optional[int] = ..., example: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
@@ -376,7 +376,7 @@ class ExamineResponse(_message.Message):
     clone: bool
     failed_services: _containers.RepeatedCompositeFieldContainer[ExamineResponse.FailedService]
     stuck_webhooks: _containers.RepeatedCompositeFieldContainer[ExamineResponse.StuckWebhook]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ..., clone: bool = ..., failed_services: _Optional[_Iterable[_Union[ExamineResponse.FailedService, _Mapping]]] = ..., stuck_webhooks: _Optional[_Iterable[_Union[ExamineResponse.StuckWebhook, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ..., clone: _Optional[bool] = ..., failed_services: _Optional[_Iterable[_Union[ExamineResponse.FailedService, _Mapping]]] = ..., stuck_webhooks: _Optional[_Iterable[_Union[ExamineResponse.StuckWebhook, _Mapping]]] = ...) -> None: ...
 
 class MemberListRequest(_message.Message):
     __slots__ = ("linearizable", "lag")
@@ -384,7 +384,7 @@ class MemberListRequest(_message.Message):
     LAG_FIELD_NUMBER: _ClassVar[int]
     linearizable: bool
     lag: bool
-    def __init__(self, linearizable: bool = ..., lag: bool = ...) -> None: ...
+    def __init__(self, linearizable: _Optional[bool] = ..., lag: _Optional[bool] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "name", "peer_address", "client_address", "leader", "connected", "voter", "lag")
@@ -404,7 +404,7 @@ class Member(_message.Message):
     connected: bool
     voter: bool
     lag: int
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_address: _Optional[str] = ..., client_address: _Optional[str] = ..., leader: bool = ..., connected: bool = ..., voter: bool = ..., lag: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_address: _Optional[str] = ..., client_address: _Optional[str] = ..., leader: _Optional[bool] = ..., connected: _Optional[bool] = ..., voter: _Optional[bool] = ..., lag: _Optional[int] = ...) -> None: ...
 
 class MemberListResponse(_message.Message):
     __slots__ = ("header", "members")
@@ -452,7 +452,7 @@ class MemberRemoveRequest(_message.Message):
     FORCE_FIELD_NUMBER: _ClassVar[int]
     id: int
     force: bool
-    def __init__(self, id: _Optional[int] = ..., force: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class MemberRemoveResponse(_message.Message):
     __slots__ = ("header",)

@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import cluster_pb2 as coordinator__client_dot_pb_dot_cluster__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ClusterStub(object):
+class ClusterStub:
     """Status and administration of the cluster.
 
     Besides the errors in docs/reference/grpc.md, changes of members and of the leader can fail with these reasons:
@@ -109,7 +109,7 @@ class ClusterStub(object):
                 _registered_method=True)
 
 
-class ClusterServicer(object):
+class ClusterServicer:
     """Status and administration of the cluster.
 
     Besides the errors in docs/reference/grpc.md, changes of members and of the leader can fail with these reasons:
@@ -278,7 +278,7 @@ def add_ClusterServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Cluster(object):
+class Cluster:
     """Status and administration of the cluster.
 
     Besides the errors in docs/reference/grpc.md, changes of members and of the leader can fail with these reasons:

@@ -38,7 +38,7 @@ class ResponseHeader(_message.Message):
     term: int
     local: bool
     nonce: int
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., revision: _Optional[int] = ..., term: _Optional[int] = ..., local: bool = ..., nonce: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., revision: _Optional[int] = ..., term: _Optional[int] = ..., local: _Optional[bool] = ..., nonce: _Optional[int] = ...) -> None: ...
 
 class Learners(_message.Message):
     __slots__ = ("addresses",)
@@ -54,7 +54,7 @@ class Selector(_message.Message):
     key: bytes
     range_end: bytes
     prefix: bool
-    def __init__(self, key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., prefix: bool = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., prefix: _Optional[bool] = ...) -> None: ...
 
 class KeyValue(_message.Message):
     __slots__ = ("key", "value", "create_revision", "mod_revision", "version", "session")
@@ -102,7 +102,7 @@ class EventBatch(_message.Message):
     partial: bool
     author: str
     time_ms: int
-    def __init__(self, revision: _Optional[int] = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., partial: bool = ..., author: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., partial: _Optional[bool] = ..., author: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class RequestId(_message.Message):
     __slots__ = ("session", "sequence", "acknowledged_below", "nonce")

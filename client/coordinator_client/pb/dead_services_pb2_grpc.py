@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import dead_services_pb2 as coordinator__client_dot_pb_dot_dead__services__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class DeadServicesStub(object):
+class DeadServicesStub:
     """Services that have lost all their instances through failures (docs/reference/services.md).
     """
 
@@ -47,7 +47,7 @@ class DeadServicesStub(object):
                 _registered_method=True)
 
 
-class DeadServicesServicer(object):
+class DeadServicesServicer:
     """Services that have lost all their instances through failures (docs/reference/services.md).
     """
 
@@ -86,7 +86,7 @@ def add_DeadServicesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class DeadServices(object):
+class DeadServices:
     """Services that have lost all their instances through failures (docs/reference/services.md).
     """
 

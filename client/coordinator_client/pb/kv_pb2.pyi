@@ -18,7 +18,7 @@ class SizesRequest(_message.Message):
     depth: int
     start: SizesPosition
     local: bool
-    def __init__(self, prefix: _Optional[bytes] = ..., depth: _Optional[int] = ..., start: _Optional[_Union[SizesPosition, _Mapping]] = ..., local: bool = ...) -> None: ...
+    def __init__(self, prefix: _Optional[bytes] = ..., depth: _Optional[int] = ..., start: _Optional[_Union[SizesPosition, _Mapping]] = ..., local: _Optional[bool] = ...) -> None: ...
 
 class SizesPosition(_message.Message):
     __slots__ = ("key", "after_revision")
@@ -42,7 +42,7 @@ class SizesResponse(_message.Message):
     partial: bool
     state_size_bytes: int
     state_size_bytes_max: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., prefixes: _Optional[_Iterable[_Union[PrefixSize, _Mapping]]] = ..., next: _Optional[_Union[SizesPosition, _Mapping]] = ..., partial: bool = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., prefixes: _Optional[_Iterable[_Union[PrefixSize, _Mapping]]] = ..., next: _Optional[_Union[SizesPosition, _Mapping]] = ..., partial: _Optional[bool] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ...) -> None: ...
 
 class PrefixSize(_message.Message):
     __slots__ = ("prefix", "keys", "size_bytes", "history_size_bytes")
@@ -68,7 +68,7 @@ class HistoryRequest(_message.Message):
     before_revision: int
     local: bool
     prefix: bytes
-    def __init__(self, key: _Optional[bytes] = ..., limit: _Optional[int] = ..., before_revision: _Optional[int] = ..., local: bool = ..., prefix: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., limit: _Optional[int] = ..., before_revision: _Optional[int] = ..., local: _Optional[bool] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
     __slots__ = ("header", "versions", "more")
@@ -78,7 +78,7 @@ class HistoryResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     versions: _containers.RepeatedCompositeFieldContainer[KeyVersion]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., versions: _Optional[_Iterable[_Union[KeyVersion, _Mapping]]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., versions: _Optional[_Iterable[_Union[KeyVersion, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class KeyVersion(_message.Message):
     __slots__ = ("kv", "deleted", "cause", "author", "time_ms")
@@ -92,7 +92,7 @@ class KeyVersion(_message.Message):
     cause: _common_pb2.Cause
     author: str
     time_ms: int
-    def __init__(self, kv: _Optional[_Union[_common_pb2.KeyValue, _Mapping]] = ..., deleted: bool = ..., cause: _Optional[_Union[_common_pb2.Cause, str]] = ..., author: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, kv: _Optional[_Union[_common_pb2.KeyValue, _Mapping]] = ..., deleted: _Optional[bool] = ..., cause: _Optional[_Union[_common_pb2.Cause, str]] = ..., author: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class RangeRequest(_message.Message):
     __slots__ = ("selector", "revision", "limit", "keys_only", "count_only", "delimiter", "local", "min_revision", "start_after", "columns")
@@ -116,7 +116,7 @@ class RangeRequest(_message.Message):
     min_revision: int
     start_after: bytes
     columns: bool
-    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., revision: _Optional[int] = ..., limit: _Optional[int] = ..., keys_only: bool = ..., count_only: bool = ..., delimiter: _Optional[bytes] = ..., local: bool = ..., min_revision: _Optional[int] = ..., start_after: _Optional[bytes] = ..., columns: bool = ...) -> None: ...
+    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., revision: _Optional[int] = ..., limit: _Optional[int] = ..., keys_only: _Optional[bool] = ..., count_only: _Optional[bool] = ..., delimiter: _Optional[bytes] = ..., local: _Optional[bool] = ..., min_revision: _Optional[int] = ..., start_after: _Optional[bytes] = ..., columns: _Optional[bool] = ...) -> None: ...
 
 class RangeResponse(_message.Message):
     __slots__ = ("header", "kvs", "children", "more", "count", "columns")
@@ -132,7 +132,7 @@ class RangeResponse(_message.Message):
     more: bool
     count: int
     columns: KeyColumns
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[_common_pb2.KeyValue, _Mapping]]] = ..., children: _Optional[_Iterable[bytes]] = ..., more: bool = ..., count: _Optional[int] = ..., columns: _Optional[_Union[KeyColumns, _Mapping]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[_common_pb2.KeyValue, _Mapping]]] = ..., children: _Optional[_Iterable[bytes]] = ..., more: _Optional[bool] = ..., count: _Optional[int] = ..., columns: _Optional[_Union[KeyColumns, _Mapping]] = ...) -> None: ...
 
 class KeyColumns(_message.Message):
     __slots__ = ("keys", "values", "create_revisions", "mod_revisions", "versions", "sessions")
@@ -164,7 +164,7 @@ class PutRequest(_message.Message):
     prev_kv: bool
     sequence: bool
     request: _common_pb2.RequestId
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., session: _Optional[int] = ..., prev_kv: bool = ..., sequence: bool = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., session: _Optional[int] = ..., prev_kv: _Optional[bool] = ..., sequence: _Optional[bool] = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
 
 class PutResponse(_message.Message):
     __slots__ = ("header", "key", "prev_kv")
@@ -184,7 +184,7 @@ class DeleteRangeRequest(_message.Message):
     selector: _common_pb2.Selector
     prev_kv: bool
     request: _common_pb2.RequestId
-    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., prev_kv: bool = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., prev_kv: _Optional[bool] = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("header", "deleted", "prev_kvs")
@@ -228,7 +228,7 @@ class Compare(_message.Message):
     mod_revision: int
     session: int
     exists: bool
-    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., operator: _Optional[_Union[Compare.Operator, str]] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., session: _Optional[int] = ..., exists: bool = ...) -> None: ...
+    def __init__(self, selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., operator: _Optional[_Union[Compare.Operator, str]] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., session: _Optional[int] = ..., exists: _Optional[bool] = ...) -> None: ...
 
 class RequestOp(_message.Message):
     __slots__ = ("range", "put", "delete_range", "txn")
@@ -268,7 +268,7 @@ class TxnRequest(_message.Message):
     request: _common_pb2.RequestId
     local: bool
     bulk: bool
-    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[RequestOp, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[RequestOp, _Mapping]]] = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., local: bool = ..., bulk: bool = ...) -> None: ...
+    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[RequestOp, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[RequestOp, _Mapping]]] = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., local: _Optional[bool] = ..., bulk: _Optional[bool] = ...) -> None: ...
 
 class TxnResponse(_message.Message):
     __slots__ = ("header", "succeeded", "responses")
@@ -278,7 +278,7 @@ class TxnResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     succeeded: bool
     responses: _containers.RepeatedCompositeFieldContainer[ResponseOp]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., succeeded: bool = ..., responses: _Optional[_Iterable[_Union[ResponseOp, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., succeeded: _Optional[bool] = ..., responses: _Optional[_Iterable[_Union[ResponseOp, _Mapping]]] = ...) -> None: ...
 
 class CompactRequest(_message.Message):
     __slots__ = ("revision", "request")

@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import kv_pb2 as coordinator__client_dot_pb_dot_kv__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class KVStub(object):
+class KVStub:
     """The ordered key-value store. Keys are byte strings; by convention, they are UTF-8 paths such as
     /services/payments/i-1. Every member serves every request.
     """
@@ -73,7 +73,7 @@ class KVStub(object):
                 _registered_method=True)
 
 
-class KVServicer(object):
+class KVServicer:
     """The ordered key-value store. Keys are byte strings; by convention, they are UTF-8 paths such as
     /services/payments/i-1. Every member serves every request.
     """
@@ -175,7 +175,7 @@ def add_KVServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class KV(object):
+class KV:
     """The ordered key-value store. Keys are byte strings; by convention, they are UTF-8 paths such as
     /services/payments/i-1. Every member serves every request.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import pipeline_pb2 as coordinator__client_dot_pb_dot_pipeline__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class PipelineStub(object):
+class PipelineStub:
     """Carries many concurrent calls in few messages, in both directions. A call has the same checks, guarantees, limits and
     errors as a separate gRPC call.
     """
@@ -43,7 +43,7 @@ class PipelineStub(object):
                 _registered_method=True)
 
 
-class PipelineServicer(object):
+class PipelineServicer:
     """Carries many concurrent calls in few messages, in both directions. A call has the same checks, guarantees, limits and
     errors as a separate gRPC call.
     """
@@ -73,7 +73,7 @@ def add_PipelineServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Pipeline(object):
+class Pipeline:
     """Carries many concurrent calls in few messages, in both directions. A call has the same checks, guarantees, limits and
     errors as a separate gRPC call.
     """

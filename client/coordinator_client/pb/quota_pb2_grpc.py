@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import quota_pb2 as coordinator__client_dot_pb_dot_quota__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class QuotasStub(object):
+class QuotasStub:
     """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 
@@ -57,7 +57,7 @@ class QuotasStub(object):
                 _registered_method=True)
 
 
-class QuotasServicer(object):
+class QuotasServicer:
     """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 
@@ -122,7 +122,7 @@ def add_QuotasServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Quotas(object):
+class Quotas:
     """Manages the limits that operators set for a prefix or a user, and reports each user's resource usage.
     """
 

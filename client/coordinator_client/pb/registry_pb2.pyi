@@ -56,7 +56,7 @@ class HttpCheck(_message.Message):
     status: str
     body_contains: str
     tls_verify: bool
-    def __init__(self, url: _Optional[str] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., status: _Optional[str] = ..., body_contains: _Optional[str] = ..., tls_verify: bool = ...) -> None: ...
+    def __init__(self, url: _Optional[str] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., status: _Optional[str] = ..., body_contains: _Optional[str] = ..., tls_verify: _Optional[bool] = ...) -> None: ...
 
 class TcpCheck(_message.Message):
     __slots__ = ("host", "port")
@@ -76,7 +76,7 @@ class GrpcCheck(_message.Message):
     port: int
     service: str
     tls: bool
-    def __init__(self, host: _Optional[str] = ..., port: _Optional[int] = ..., service: _Optional[str] = ..., tls: bool = ...) -> None: ...
+    def __init__(self, host: _Optional[str] = ..., port: _Optional[int] = ..., service: _Optional[str] = ..., tls: _Optional[bool] = ...) -> None: ...
 
 class TtlCheck(_message.Message):
     __slots__ = ("ttl_ms",)
@@ -184,7 +184,7 @@ class Instance(_message.Message):
     mod_revision: int
     session: int
     check_results: _containers.MessageMap[str, CheckResult]
-    def __init__(self, service: _Optional[str] = ..., id: _Optional[str] = ..., address: _Optional[str] = ..., port: _Optional[int] = ..., ports: _Optional[_Mapping[str, Port]] = ..., metadata: _Optional[_Mapping[str, str]] = ..., tags: _Optional[_Iterable[str]] = ..., weight: _Optional[int] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., note: _Optional[str] = ..., checks: _Optional[_Mapping[str, Check]] = ..., healthy: bool = ..., guarded: bool = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., session: _Optional[int] = ..., check_results: _Optional[_Mapping[str, CheckResult]] = ...) -> None: ...
+    def __init__(self, service: _Optional[str] = ..., id: _Optional[str] = ..., address: _Optional[str] = ..., port: _Optional[int] = ..., ports: _Optional[_Mapping[str, Port]] = ..., metadata: _Optional[_Mapping[str, str]] = ..., tags: _Optional[_Iterable[str]] = ..., weight: _Optional[int] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., note: _Optional[str] = ..., checks: _Optional[_Mapping[str, Check]] = ..., healthy: _Optional[bool] = ..., guarded: _Optional[bool] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., session: _Optional[int] = ..., check_results: _Optional[_Mapping[str, CheckResult]] = ...) -> None: ...
 
 class RegisterRequest(_message.Message):
     __slots__ = ("instance", "session", "ttl_ms", "disconnect_grace_ms", "keep_state", "request")
@@ -200,7 +200,7 @@ class RegisterRequest(_message.Message):
     disconnect_grace_ms: int
     keep_state: bool
     request: _common_pb2.RequestId
-    def __init__(self, instance: _Optional[_Union[Instance, _Mapping]] = ..., session: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., disconnect_grace_ms: _Optional[int] = ..., keep_state: bool = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    def __init__(self, instance: _Optional[_Union[Instance, _Mapping]] = ..., session: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., disconnect_grace_ms: _Optional[int] = ..., keep_state: _Optional[bool] = ..., request: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
 
 class RegisterResponse(_message.Message):
     __slots__ = ("header", "session", "ttl_ms")
@@ -312,7 +312,7 @@ class RegistryListRequest(_message.Message):
     local: bool
     min_revision: int
     proxies: bool
-    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ..., proxies: bool = ...) -> None: ...
+    def __init__(self, service: _Optional[str] = ..., healthy: _Optional[bool] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., local: _Optional[bool] = ..., min_revision: _Optional[int] = ..., proxies: _Optional[bool] = ...) -> None: ...
 
 class ServiceSummary(_message.Message):
     __slots__ = ("name", "instances", "healthy")
@@ -347,7 +347,7 @@ class RegistryListResponse(_message.Message):
     next_page_token: str
     display_names: _containers.ScalarMap[str, str]
     partial: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., revision: _Optional[int] = ..., services: _Optional[_Iterable[_Union[ServiceSummary, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., display_names: _Optional[_Mapping[str, str]] = ..., partial: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., revision: _Optional[int] = ..., services: _Optional[_Iterable[_Union[ServiceSummary, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., display_names: _Optional[_Mapping[str, str]] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("address", "names", "instances", "healthy", "draining")
@@ -401,7 +401,7 @@ class MachineListResponse(_message.Message):
     instances: _containers.RepeatedCompositeFieldContainer[MachineInstance]
     next_page_token: str
     partial: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., machines: _Optional[_Iterable[_Union[Machine, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[MachineInstance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., machines: _Optional[_Iterable[_Union[Machine, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[MachineInstance, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class DrainMachineRequest(_message.Message):
     __slots__ = ("machine", "reason", "off", "visible_only")
@@ -413,7 +413,7 @@ class DrainMachineRequest(_message.Message):
     reason: str
     off: bool
     visible_only: bool
-    def __init__(self, machine: _Optional[str] = ..., reason: _Optional[str] = ..., off: bool = ..., visible_only: bool = ...) -> None: ...
+    def __init__(self, machine: _Optional[str] = ..., reason: _Optional[str] = ..., off: _Optional[bool] = ..., visible_only: _Optional[bool] = ...) -> None: ...
 
 class DrainMachineResponse(_message.Message):
     __slots__ = ("header", "address", "instances", "error")
@@ -443,7 +443,7 @@ class RegistryWatchRequest(_message.Message):
     local: bool
     min_revision: int
     proxies: bool
-    def __init__(self, service: _Optional[str] = ..., healthy: bool = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: bool = ..., min_revision: _Optional[int] = ..., proxies: bool = ...) -> None: ...
+    def __init__(self, service: _Optional[str] = ..., healthy: _Optional[bool] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., local: _Optional[bool] = ..., min_revision: _Optional[int] = ..., proxies: _Optional[bool] = ...) -> None: ...
 
 class FollowRequest(_message.Message):
     __slots__ = ("service", "prefix", "tag", "zone", "proxies", "allow_stale")
@@ -459,7 +459,7 @@ class FollowRequest(_message.Message):
     zone: str
     proxies: bool
     allow_stale: bool
-    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., proxies: bool = ..., allow_stale: bool = ...) -> None: ...
+    def __init__(self, service: _Optional[str] = ..., prefix: _Optional[str] = ..., tag: _Optional[str] = ..., zone: _Optional[str] = ..., proxies: _Optional[bool] = ..., allow_stale: _Optional[bool] = ...) -> None: ...
 
 class FollowResponse(_message.Message):
     __slots__ = ("header", "service", "revision", "endpoints", "complete", "stale")
@@ -475,7 +475,7 @@ class FollowResponse(_message.Message):
     endpoints: _containers.RepeatedCompositeFieldContainer[Instance]
     complete: bool
     stale: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., service: _Optional[str] = ..., revision: _Optional[int] = ..., endpoints: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., complete: bool = ..., stale: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., service: _Optional[str] = ..., revision: _Optional[int] = ..., endpoints: _Optional[_Iterable[_Union[Instance, _Mapping]]] = ..., complete: _Optional[bool] = ..., stale: _Optional[bool] = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("type", "instance", "cause")
@@ -509,4 +509,4 @@ class RegistryWatchResponse(_message.Message):
     revision: int
     changes: _containers.RepeatedCompositeFieldContainer[Change]
     partial: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., snapshot: bool = ..., reset: bool = ..., revision: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., partial: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., snapshot: _Optional[bool] = ..., reset: _Optional[bool] = ..., revision: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., partial: _Optional[bool] = ...) -> None: ...

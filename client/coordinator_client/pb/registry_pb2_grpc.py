@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import registry_pb2 as coordinator__client_dot_pb_dot_registry__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class RegistryStub(object):
+class RegistryStub:
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
     docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.
@@ -84,7 +84,7 @@ class RegistryStub(object):
                 _registered_method=True)
 
 
-class RegistryServicer(object):
+class RegistryServicer:
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
     docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.
@@ -215,7 +215,7 @@ def add_RegistryServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Registry(object):
+class Registry:
     """Registers and finds services, for programs without a client library. It reads and writes the keys that
     docs/reference/keys.md specifies. So DNS, the client library and KV clients find what it registers, and vice versa.
     Every member serves every request.

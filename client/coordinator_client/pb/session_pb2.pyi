@@ -52,7 +52,7 @@ class SessionKeepAliveResponse(_message.Message):
         id: int
         alive: bool
         ttl_ms: int
-        def __init__(self, id: _Optional[int] = ..., alive: bool = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+        def __init__(self, id: _Optional[int] = ..., alive: _Optional[bool] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     SPREAD_MS_FIELD_NUMBER: _ClassVar[int]
@@ -108,7 +108,7 @@ class SessionGetRequest(_message.Message):
     LOCAL_FIELD_NUMBER: _ClassVar[int]
     id: int
     local: bool
-    def __init__(self, id: _Optional[int] = ..., local: bool = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., local: _Optional[bool] = ...) -> None: ...
 
 class SessionGetResponse(_message.Message):
     __slots__ = ("header", "session", "keys", "more")
@@ -120,7 +120,7 @@ class SessionGetResponse(_message.Message):
     session: SessionRecord
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., session: _Optional[_Union[SessionRecord, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., session: _Optional[_Union[SessionRecord, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class SessionListRequest(_message.Message):
     __slots__ = ("local", "limit", "start_after")
@@ -130,7 +130,7 @@ class SessionListRequest(_message.Message):
     local: bool
     limit: int
     start_after: int
-    def __init__(self, local: bool = ..., limit: _Optional[int] = ..., start_after: _Optional[int] = ...) -> None: ...
+    def __init__(self, local: _Optional[bool] = ..., limit: _Optional[int] = ..., start_after: _Optional[int] = ...) -> None: ...
 
 class SessionListResponse(_message.Message):
     __slots__ = ("header", "sessions", "more")
@@ -140,4 +140,4 @@ class SessionListResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     sessions: _containers.RepeatedCompositeFieldContainer[SessionRecord]
     more: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., sessions: _Optional[_Iterable[_Union[SessionRecord, _Mapping]]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., sessions: _Optional[_Iterable[_Union[SessionRecord, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...

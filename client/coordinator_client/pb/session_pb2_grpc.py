@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import session_pb2 as coordinator__client_dot_pb_dot_session__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class SessionStub(object):
+class SessionStub:
     """Sessions own ephemeral keys: when a session is closed or expires, its keys are deleted in one transaction.
     """
 
@@ -62,7 +62,7 @@ class SessionStub(object):
                 _registered_method=True)
 
 
-class SessionServicer(object):
+class SessionServicer:
     """Sessions own ephemeral keys: when a session is closed or expires, its keys are deleted in one transaction.
     """
 
@@ -138,7 +138,7 @@ def add_SessionServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Session(object):
+class Session:
     """Sessions own ephemeral keys: when a session is closed or expires, its keys are deleted in one transaction.
     """
 

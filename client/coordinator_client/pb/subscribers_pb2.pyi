@@ -40,7 +40,7 @@ class Subscriber(_message.Message):
     follows_all: bool
     watches: int
     idle_s: int
-    def __init__(self, user: _Optional[str] = ..., address: _Optional[str] = ..., interface: _Optional[str] = ..., services: _Optional[_Iterable[str]] = ..., guessed: bool = ..., follows_all: bool = ..., watches: _Optional[int] = ..., idle_s: _Optional[int] = ...) -> None: ...
+    def __init__(self, user: _Optional[str] = ..., address: _Optional[str] = ..., interface: _Optional[str] = ..., services: _Optional[_Iterable[str]] = ..., guessed: _Optional[bool] = ..., follows_all: _Optional[bool] = ..., watches: _Optional[int] = ..., idle_s: _Optional[int] = ...) -> None: ...
 
 class ListSubscribersRequest(_message.Message):
     __slots__ = ("service",)
@@ -72,7 +72,7 @@ class Dependency(_message.Message):
     service: str
     subscribers: int
     guessed: bool
-    def __init__(self, caller: _Optional[str] = ..., user: _Optional[str] = ..., service: _Optional[str] = ..., subscribers: _Optional[int] = ..., guessed: bool = ...) -> None: ...
+    def __init__(self, caller: _Optional[str] = ..., user: _Optional[str] = ..., service: _Optional[str] = ..., subscribers: _Optional[int] = ..., guessed: _Optional[bool] = ...) -> None: ...
 
 class DependenciesRequest(_message.Message):
     __slots__ = ()

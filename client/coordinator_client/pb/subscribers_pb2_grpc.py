@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import subscribers_pb2 as coordinator__client_dot_pb_dot_subscribers__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class SubscribersStub(object):
+class SubscribersStub:
     """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
     /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
     describes the rights and the fields.
@@ -49,7 +49,7 @@ class SubscribersStub(object):
                 _registered_method=True)
 
 
-class SubscribersServicer(object):
+class SubscribersServicer:
     """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
     /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
     describes the rights and the fields.
@@ -90,7 +90,7 @@ def add_SubscribersServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Subscribers(object):
+class Subscribers:
     """Reports which programs use which services, based on the open watches and recent lookups on all members. `GET
     /subscribers/{service}` and `GET /dependencies` of the HTTP API return the same data, and their documentation
     describes the rights and the fields.

@@ -22,7 +22,7 @@ class SubtreeItem(_message.Message):
     details: bytes
     session: int
     mod_revision: int
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., folder: bool = ..., details: _Optional[bytes] = ..., session: _Optional[int] = ..., mod_revision: _Optional[int] = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., folder: _Optional[bool] = ..., details: _Optional[bytes] = ..., session: _Optional[int] = ..., mod_revision: _Optional[int] = ...) -> None: ...
 
 class ReadSubtreeRequest(_message.Message):
     __slots__ = ("selector", "revision", "start", "keys")
@@ -58,7 +58,7 @@ class SubtreeChange(_message.Message):
     delete: bool
     expected_revision: int
     origin: bytes
-    def __init__(self, item: _Optional[_Union[SubtreeItem, _Mapping]] = ..., delete: bool = ..., expected_revision: _Optional[int] = ..., origin: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, item: _Optional[_Union[SubtreeItem, _Mapping]] = ..., delete: _Optional[bool] = ..., expected_revision: _Optional[int] = ..., origin: _Optional[bytes] = ...) -> None: ...
 
 class WriteSubtreeRequest(_message.Message):
     __slots__ = ("changes", "overwrite", "move", "origin_revision", "dry_run")
@@ -72,7 +72,7 @@ class WriteSubtreeRequest(_message.Message):
     move: bool
     origin_revision: int
     dry_run: bool
-    def __init__(self, changes: _Optional[_Iterable[_Union[SubtreeChange, _Mapping]]] = ..., overwrite: bool = ..., move: bool = ..., origin_revision: _Optional[int] = ..., dry_run: bool = ...) -> None: ...
+    def __init__(self, changes: _Optional[_Iterable[_Union[SubtreeChange, _Mapping]]] = ..., overwrite: _Optional[bool] = ..., move: _Optional[bool] = ..., origin_revision: _Optional[int] = ..., dry_run: _Optional[bool] = ...) -> None: ...
 
 class WriteSubtreeResponse(_message.Message):
     __slots__ = ("header", "outcomes", "notes", "revisions")
@@ -129,7 +129,7 @@ class ListChangesResponse(_message.Message):
     keys: _containers.RepeatedCompositeFieldContainer[ChangedKey]
     next: int
     partial: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[ChangedKey, _Mapping]]] = ..., next: _Optional[int] = ..., partial: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[ChangedKey, _Mapping]]] = ..., next: _Optional[int] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class ChangedKey(_message.Message):
     __slots__ = ("key", "created", "deleted", "last_revision", "exists", "session_ended", "writable")
@@ -147,4 +147,4 @@ class ChangedKey(_message.Message):
     exists: bool
     session_ended: bool
     writable: bool
-    def __init__(self, key: _Optional[bytes] = ..., created: bool = ..., deleted: bool = ..., last_revision: _Optional[int] = ..., exists: bool = ..., session_ended: bool = ..., writable: bool = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., created: _Optional[bool] = ..., deleted: _Optional[bool] = ..., last_revision: _Optional[int] = ..., exists: _Optional[bool] = ..., session_ended: _Optional[bool] = ..., writable: _Optional[bool] = ...) -> None: ...

@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import subtree_pb2 as coordinator__client_dot_pb_dot_subtree__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class SubtreesStub(object):
+class SubtreesStub:
     """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
     restore keys.
     """
@@ -53,7 +53,7 @@ class SubtreesStub(object):
                 _registered_method=True)
 
 
-class SubtreesServicer(object):
+class SubtreesServicer:
     """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
     restore keys.
     """
@@ -106,7 +106,7 @@ def add_SubtreesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Subtrees(object):
+class Subtrees:
     """Reads and writes keys together with their metadata, a page at a time. It is meant for tools that copy, move and
     restore keys.
     """

@@ -54,7 +54,7 @@ class WatchCreate(_message.Message):
     require_leader: bool
     progress_sparse: bool
     allow_stale: bool
-    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: bool = ..., prev_kv: bool = ..., no_put: bool = ..., no_delete: bool = ..., progress_notify: bool = ..., min_revision: _Optional[int] = ..., local: bool = ..., cluster_id: _Optional[int] = ..., grouped: bool = ..., seen_revision: _Optional[int] = ..., readable_only: bool = ..., require_leader: bool = ..., progress_sparse: bool = ..., allow_stale: bool = ...) -> None: ...
+    def __init__(self, watch_id: _Optional[int] = ..., selector: _Optional[_Union[_common_pb2.Selector, _Mapping]] = ..., start_revision: _Optional[int] = ..., with_snapshot: _Optional[bool] = ..., prev_kv: _Optional[bool] = ..., no_put: _Optional[bool] = ..., no_delete: _Optional[bool] = ..., progress_notify: _Optional[bool] = ..., min_revision: _Optional[int] = ..., local: _Optional[bool] = ..., cluster_id: _Optional[int] = ..., grouped: _Optional[bool] = ..., seen_revision: _Optional[int] = ..., readable_only: _Optional[bool] = ..., require_leader: _Optional[bool] = ..., progress_sparse: _Optional[bool] = ..., allow_stale: _Optional[bool] = ...) -> None: ...
 
 class WatchCancel(_message.Message):
     __slots__ = ("watch_id",)
@@ -102,7 +102,7 @@ class WatchCreated(_message.Message):
     start_revision: int
     partial: bool
     stale: bool
-    def __init__(self, start_revision: _Optional[int] = ..., partial: bool = ..., stale: bool = ...) -> None: ...
+    def __init__(self, start_revision: _Optional[int] = ..., partial: _Optional[bool] = ..., stale: _Optional[bool] = ...) -> None: ...
 
 class WatchSnapshot(_message.Message):
     __slots__ = ("kvs", "revision", "last")
@@ -112,7 +112,7 @@ class WatchSnapshot(_message.Message):
     kvs: _containers.RepeatedCompositeFieldContainer[_common_pb2.KeyValue]
     revision: int
     last: bool
-    def __init__(self, kvs: _Optional[_Iterable[_Union[_common_pb2.KeyValue, _Mapping]]] = ..., revision: _Optional[int] = ..., last: bool = ...) -> None: ...
+    def __init__(self, kvs: _Optional[_Iterable[_Union[_common_pb2.KeyValue, _Mapping]]] = ..., revision: _Optional[int] = ..., last: _Optional[bool] = ...) -> None: ...
 
 class WatchEvents(_message.Message):
     __slots__ = ("batches",)

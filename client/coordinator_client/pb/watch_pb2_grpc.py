@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import watch_pb2 as coordinator__client_dot_pb_dot_watch__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class WatchStub(object):
+class WatchStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class WatchStub(object):
                 _registered_method=True)
 
 
-class WatchServicer(object):
+class WatchServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Watch(self, request_iterator, context):
@@ -69,7 +69,7 @@ def add_WatchServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Watch(object):
+class Watch:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -37,7 +37,7 @@ class Webhook(_message.Message):
     failing_since_ms: int
     retry_ms: int
     deliveries: _containers.RepeatedCompositeFieldContainer[WebhookDelivery]
-    def __init__(self, id: _Optional[str] = ..., url: _Optional[str] = ..., prefix: _Optional[bytes] = ..., key: _Optional[bytes] = ..., service: _Optional[str] = ..., owner: _Optional[str] = ..., state: _Optional[str] = ..., gone: bool = ..., revision: _Optional[int] = ..., behind: _Optional[int] = ..., error: _Optional[str] = ..., failing_since_ms: _Optional[int] = ..., retry_ms: _Optional[int] = ..., deliveries: _Optional[_Iterable[_Union[WebhookDelivery, _Mapping]]] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., url: _Optional[str] = ..., prefix: _Optional[bytes] = ..., key: _Optional[bytes] = ..., service: _Optional[str] = ..., owner: _Optional[str] = ..., state: _Optional[str] = ..., gone: _Optional[bool] = ..., revision: _Optional[int] = ..., behind: _Optional[int] = ..., error: _Optional[str] = ..., failing_since_ms: _Optional[int] = ..., retry_ms: _Optional[int] = ..., deliveries: _Optional[_Iterable[_Union[WebhookDelivery, _Mapping]]] = ...) -> None: ...
 
 class WebhookDelivery(_message.Message):
     __slots__ = ("time_ms", "revision", "attempts", "duration_ms", "status", "error")
@@ -105,7 +105,7 @@ class ChangeWebhookRequest(_message.Message):
     id: str
     paused: bool
     url: str
-    def __init__(self, id: _Optional[str] = ..., paused: bool = ..., url: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., paused: _Optional[bool] = ..., url: _Optional[str] = ...) -> None: ...
 
 class TestWebhookRequest(_message.Message):
     __slots__ = ("id",)

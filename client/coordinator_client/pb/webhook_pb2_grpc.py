@@ -5,7 +5,7 @@ import warnings
 
 from coordinator_client.pb import webhook_pb2 as coordinator__client_dot_pb_dot_webhook__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class WebhooksStub(object):
+class WebhooksStub:
     """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
     change all webhooks.
     """
@@ -68,7 +68,7 @@ class WebhooksStub(object):
                 _registered_method=True)
 
 
-class WebhooksServicer(object):
+class WebhooksServicer:
     """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
     change all webhooks.
     """
@@ -154,7 +154,7 @@ def add_WebhooksServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Webhooks(object):
+class Webhooks:
     """Webhooks send changes of keys to a URL. Users see and change their own webhooks. Users with the role root see and
     change all webhooks.
     """

@@ -37,7 +37,7 @@ def await_change(
     except errors.DeadlineExceeded:
         signals.pass_on()
         return False
-    except (errors.Compacted, errors.ClusterMismatch):
+    except errors.Compacted, errors.ClusterMismatch:
         signals.pass_on()
         return True
     finally:

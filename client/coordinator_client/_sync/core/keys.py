@@ -111,7 +111,7 @@ class KeySpace(io.LoopBound):
         for _ in builtins.range(READ_ATTEMPTS_MAX - 1):
             try:
                 return self._read_pages(request, timeout_s)
-            except (errors.Compacted, errors.ClusterMismatch):
+            except errors.Compacted, errors.ClusterMismatch:
                 # Unless the program chose the revision, all pages can be read again at a newer one.
                 signals.pass_on()
                 if revision:

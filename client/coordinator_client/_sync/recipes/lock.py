@@ -574,7 +574,7 @@ class Contender:
             if not wait_until_confirmed(self.session):
                 self.session.declare_lost(CLOCK_JUMPED)
                 self.check_alive()
-        except (errors.SessionLost, errors.Unavailable):
+        except errors.SessionLost, errors.Unavailable:
             if self.session.inherited:
                 return False
             raise
@@ -665,7 +665,7 @@ class Contender:
                 if waited and self._holds(timeout):
                     return None
                 return self._read(timeout)
-            except (errors.Unavailable, errors.DeadlineExceeded, errors.Compacted):
+            except errors.Unavailable, errors.DeadlineExceeded, errors.Compacted:
                 # The contender keeps its place in the queue as long as its session lives, so try again.
                 signals.pass_on()
                 self._pause(pauses, timeout)
