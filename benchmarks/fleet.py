@@ -130,7 +130,7 @@ class Process:
         try:
             self._pipe.send((name, arguments))
             return await asyncio.to_thread(self._pipe.recv)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             await asyncio.to_thread(self._process.join)
             raise ChildProcessError(
                 f"a process with programs has ended with the exit code {self._process.exitcode}"

@@ -84,7 +84,7 @@ class Greedy:
                 timeout=aiohttp.ClientTimeout(total=wait_s),
             ) as response:
                 return str(response.status), await response.read()
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return "no answer", b""
 
     async def put(self, key: str, value: Any) -> str:

@@ -14,7 +14,6 @@ import contextlib
 import faulthandler
 import signal
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import TypeVar
 
 SERVICES = ("serve", "agent", "bridge-consul", "bridge-eureka")
 """The commands for which SIGHUP means a reload. For the others, it means that their terminal has closed."""
@@ -23,8 +22,6 @@ _UNUSED = (signal.SIGUSR1, signal.SIGUSR2)
 _STANDARD_ERROR = 2
 
 _reload_requested = False
-
-T = TypeVar("T")
 
 
 def prepare(arguments: Sequence[str]) -> None:
@@ -51,7 +48,7 @@ def _request_reload(*_: object) -> None:
     _reload_requested = True
 
 
-def run_service(main: Awaitable[T]) -> T:
+def run_service[T](main: Awaitable[T]) -> T:
     """Runs `main` with `asyncio.run`, and prevents a traceback if a signal arrives while the event loop closes."""
     import asyncio
 

@@ -20,14 +20,12 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 HOSTS = ("10.77.0.1", "10.77.0.2", "10.77.0.3")
 """The address of each zone. Zones are numbered from 0."""
 _INSIDE = "BENCH_PRIVATE_NETWORK"
 _TUNSETIFF, _TUN_WITHOUT_HEADER, _CLONE_NEWNET = 0x400454CA, 0x1001, 0x40000000
-
-T = TypeVar("T")
 
 
 class RoundTrips(NamedTuple):
@@ -82,7 +80,7 @@ class Network:
             )
         threading.Thread(target=self._relay, daemon=True).start()
 
-    def run(self, zone: int, function: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, zone: int, function: Callable[..., T], *arguments: Any) -> T:
         """Calls a function in a zone's process, and returns its result."""
         return self._zones[zone].submit(function, *arguments).result()
 

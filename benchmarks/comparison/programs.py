@@ -26,11 +26,12 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 import uvloop
+from google.protobuf.message import Message
 
 from benchmarks.comparison.program_traces import Traces
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, watch_pb2
 from coordinator_client import aio
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client._transport.link_async import Link
 from coordinator_common.certificates.tls import Tls, secured
@@ -101,7 +102,9 @@ class EtcdProgram:
             self._links[0].allow(CONNECT_S)
         await asyncio.sleep(backoff.next_s())
 
-    async def _call(self, method: Method[Request, Reply], request: Request) -> Reply:
+    async def _call[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply], request: Request
+    ) -> Reply:
         backoff = Backoff(len(self._links))
         while True:
             link = self._links[0]

@@ -18,7 +18,6 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 CALLS = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}
 """The system call numbers of `seccomp`, `fsync` and `fdatasync` on each architecture."""
@@ -32,8 +31,6 @@ NOTIFICATION = struct.Struct("=QI68x")
 RESPONSE = struct.Struct("=QqiI")
 CONTINUE = 1
 POLL_MS = 5
-
-T = TypeVar("T")
 
 
 def _install_filter() -> int:
@@ -71,7 +68,7 @@ class SyncDelay:
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
-    def start(self, spawn: Callable[[], T]) -> T:
+    def start[T](self, spawn: Callable[[], T]) -> T:
         """Calls a function that starts processes, and returns its result."""
         return self._starter.submit(spawn).result()
 

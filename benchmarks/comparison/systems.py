@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 from unittest.mock import patch
 
 import coordinator
@@ -49,8 +49,6 @@ Child processes inherit it, so that they don't build etcd while its start time i
 """
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Debian's package of ZooKeeper, whose manifest lists its dependencies."""
-
-T = TypeVar("T")
 
 
 class Servers(Protocol):
@@ -98,7 +96,7 @@ class System(Servers, Protocol):
         ...
 
 
-async def until(attempt: Callable[[], Awaitable[T]], timeout_s: float = START_TIMEOUT_S) -> T:
+async def until[T](attempt: Callable[[], Awaitable[T]], timeout_s: float = START_TIMEOUT_S) -> T:
     """Retries until an attempt succeeds or time runs out. Then raises the last error."""
     deadline = time.monotonic() + timeout_s
     while True:

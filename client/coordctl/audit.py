@@ -46,7 +46,7 @@ def since(value: str) -> int:
             # A time without a zone is local.
             time = datetime.fromisoformat(value).astimezone()
         return max(0, int(time.timestamp() * 1000))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise click.BadParameter(
             f"{value!r} is neither a period like 30s, 15m, 2h or 7d, nor a time like 2026-01-31T08:00"
         ) from None
@@ -110,7 +110,7 @@ def nodes(client: Client) -> dict[str, str]:
     """
     try:
         found = {one.name: one.client_address for one in client.members() if one.client_address}
-    except (errors.Unavailable, errors.DeadlineExceeded):
+    except errors.Unavailable, errors.DeadlineExceeded:
         found = {}
     return found or {endpoint: endpoint for endpoint in client.endpoints}
 

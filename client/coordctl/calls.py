@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from google.protobuf.message import Message
+
 from coordinator_client import Client
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 
 
-def ask(
+def ask[Request: Message, Reply: Message](
     client: Client, method: Method[Request, Reply], request: Request, *, safe: bool = True
 ) -> Reply:
     """Calls a gRPC method over the client's connection, and returns the reply. Raises CoordinatorError.

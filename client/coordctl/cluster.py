@@ -108,7 +108,7 @@ def replace(member: str, peer_address: str | None) -> None:
             members = client.members(linearizable=True)
         except errors.TlsMismatch:
             raise
-        except (errors.Unavailable, errors.DeadlineExceeded):
+        except errors.Unavailable, errors.DeadlineExceeded:
             print_error(
                 "nothing was changed: replacing a member needs a majority of the voters, which does not answer. Keep "
                 f"the data folder of {member}, and start the nodes that are down. If that is not enough, "

@@ -38,7 +38,7 @@ def _from_cluster(find: Find) -> Complete:
                 options().timeout_s = min(options().timeout_s, TIMEOUT_S)
                 with options().connect(may_ask=False) as client:
                     return [name for name in find(client, context, typed) if name.startswith(typed)]
-        except (errors.CoordinatorError, OSError):
+        except errors.CoordinatorError, OSError:
             return []
         finally:
             logging.disable(logging.NOTSET)

@@ -182,7 +182,7 @@ def _follow(
         try:
             api = api or HttpApi(client)
             effect = sum((_ask(api, name, revision) for name in applications), _Effect())
-        except (errors.Unavailable, errors.DeadlineExceeded):
+        except errors.Unavailable, errors.DeadlineExceeded:
             # The cluster may be electing a leader.
             if time.monotonic() - began_s >= limit_s:
                 raise

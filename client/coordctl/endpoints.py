@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from threading import Thread
-from typing import TypeVar
 
 from coordinator_client import Client
 from coordinator_common.mixed_clusters import mixed_clusters
-
-ResultT = TypeVar("ResultT")
 
 
 def compare_endpoints(client: Client, timeout_s: float) -> str:
@@ -22,7 +19,7 @@ def compare_endpoints(client: Client, timeout_s: float) -> str:
     return mixed_clusters(dict(zip(endpoints, found, strict=True)))
 
 
-def at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
+def at_once[ResultT](ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
     """Calls `ask` for all addresses in parallel, and returns the results in the order of the addresses.
 
     It uses daemon threads, because the threads of an executor would delay the exit on Ctrl-C.

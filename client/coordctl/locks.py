@@ -204,7 +204,7 @@ def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
         except errors.SessionLost as error:
             warn(f"{error}; waiting for lock {name} again")
             queued = True
-        except (errors.Unavailable, errors.DeadlineExceeded):
+        except errors.Unavailable, errors.DeadlineExceeded:
             if not queued:
                 raise
         time.sleep(pauses.next_s())

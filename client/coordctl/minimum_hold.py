@@ -107,7 +107,7 @@ class MinimumHold:
                     self._client.delete(hold.key)
                 self.lock.guarded_put(key, self._queue.describe_owner(), session=session)
                 return
-            except (errors.OutcomeUnknown, errors.Unavailable, errors.DeadlineExceeded):
+            except errors.OutcomeUnknown, errors.Unavailable, errors.DeadlineExceeded:
                 time.sleep(pauses.next_s())
         raise errors.OutcomeUnknown(
             f"the command was not run, because no node confirmed the hold {key.decode()}; "

@@ -7,7 +7,7 @@ import re
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -113,8 +113,6 @@ TLS_OPTIONS = {
     ),
 }
 """The option for each field of `Tls`, and its help text."""
-
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
 def exit_code(error: errors.CoordinatorError) -> int:
@@ -291,7 +289,7 @@ def complete_context(context: click.Context, parameter: click.Parameter, typed: 
     """Returns the names of the contexts that begin with what was typed, for shell completion."""
     try:
         return sorted(name for name in ContextFile().contexts if name.startswith(typed))
-    except (errors.CoordinatorError, OSError):
+    except errors.CoordinatorError, OSError:
         return []
 
 
@@ -301,13 +299,15 @@ def _remember(context: click.Context, parameter: click.Parameter, value: Any) ->
         context.find_root().obj = None
 
 
-def _shared(*names: str, **settings: Any) -> Callable[[CommandT], CommandT]:
+def _shared[CommandT: Callable[..., Any]](
+    *names: str, **settings: Any
+) -> Callable[[CommandT], CommandT]:
     """Declares an option whose value goes to `options()` instead of the command's function."""
     settings.setdefault("cls", ConnectionOption)
     return click.option(*names, expose_value=False, callback=_remember, **settings)
 
 
-def shared_options(command: CommandT) -> CommandT:
+def shared_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Adds the options that `coordctl` accepts before and after the name of a command."""
     for decorate in (
         *(

@@ -7,14 +7,13 @@ grant.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import click
 
 from coordctl import arguments, output
-from coordctl.options import CommandT
 from coordctl.survey import examine
 from coordinator_client import Access, Client, Permission, errors
 from coordinator_common import held_purposes, purposes
@@ -131,7 +130,7 @@ def permission_json(permission: Permission) -> output.Json:
 # --- options --------------------------------------------------------------------------------------
 
 
-def keys_options(command: CommandT) -> CommandT:
+def keys_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Adds the options that select keys, such as --prefix and --app. Pass their values to `chosen`."""
     for purpose in reversed(PURPOSES):
         kind = arguments.key if purpose is purposes.CONFIG else arguments.text

@@ -6,13 +6,13 @@ import dataclasses
 import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import click
 
 from coordctl import arguments, output
-from coordctl.options import CommandT, error_message, options, print_error, shared_options
+from coordctl.options import error_message, options, print_error, shared_options
 from coordinator_client import Client, Quota, Usage, errors
 from coordinator_common.sizes import size_text
 
@@ -51,7 +51,7 @@ def size(value: str) -> int | str:
     return arguments.number(int(found[1]) * _FACTORS[found[2]])
 
 
-def named(command: CommandT) -> CommandT:
+def named[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Adds the two arguments that identify a quota: the word `prefix` or `user`, and then that prefix or user name."""
     command = click.argument("name", type=arguments.key)(command)
     return click.argument("kind", type=click.Choice(("prefix", "user")))(command)

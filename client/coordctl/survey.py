@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import msgspec
+from google.protobuf.message import Message
 
 from coordctl.calls import ask
 from coordctl.endpoints import at_once
@@ -203,12 +204,12 @@ class _Asker:
         try:
             examined = self._call(address, calls.EXAMINE, cluster_pb2.ExamineRequest())
             return Answer(address, status, examination_in(examined))
-        except (errors.CoordinatorError, msgspec.ValidationError):  # 0.1.0 lacks this method.
+        except errors.CoordinatorError, msgspec.ValidationError:  # 0.1.0 lacks this method.
             return Answer(address, status)
 
-    def _call(
-        self, address: str, method: calls.Method[calls.Request, calls.Reply], request: calls.Request
-    ) -> calls.Reply:
+    def _call[Request: Message, Reply: Message](
+        self, address: str, method: calls.Method[Request, Reply], request: Request
+    ) -> Reply:
         method = msgspec.structs.replace(method, anonymous=self._anonymous)
         return self._client._connection.call_endpoint(
             calls.parse_endpoint(address), method, request

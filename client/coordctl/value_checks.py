@@ -79,7 +79,9 @@ def _object(value: bytes) -> dict[str, Any]:
     return fields
 
 
-def _check_quota(value: bytes, kind: type[quota_keys.QuotaT]) -> None:
+def _check_quota[QuotaT: (quota_keys.PrefixQuota, quota_keys.UserQuota)](
+    value: bytes, kind: type[QuotaT]
+) -> None:
     names = kind.__struct_fields__
     if _object(value).keys() - names or quota_keys.read_quota(value, kind) is None:
         raise ValueError(f"this quota has only whole numbers for {', '.join(names)}")

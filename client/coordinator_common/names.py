@@ -106,7 +106,7 @@ def literal(host: str, port: int) -> Address | None:
         # `socket.inet_pton` is unusable here, because importing pysyncobj replaces it.
         ipaddress.ip_address(host)
         return Address(family, host, port)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

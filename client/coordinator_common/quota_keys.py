@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -34,16 +34,13 @@ class UserQuota(msgspec.Struct, frozen=True, omit_defaults=True):
     """The limit on the user's write rate, counted separately on each member that receives the writes."""
 
 
-QuotaT = TypeVar("QuotaT", PrefixQuota, UserQuota)
-
-
-def read_quota(value: bytes, kind: type[QuotaT]) -> QuotaT | None:
+def read_quota[QuotaT: (PrefixQuota, UserQuota)](value: bytes, kind: type[QuotaT]) -> QuotaT | None:
     """Parses a stored quota. Returns None if it is not valid."""
     if len(value) > VALUE_SIZE_BYTES_MAX:
         return None
     try:
         return msgspec.json.decode(value, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

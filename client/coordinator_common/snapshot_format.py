@@ -214,5 +214,5 @@ def record_in(kv: KeyValue | Change) -> Record:
     """Parses the value of `kv` as a Consul session's record. Returns a default record if the value is invalid."""
     try:
         return msgspec.json.decode(kv.value or b"", type=Record)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return Record()

@@ -107,7 +107,7 @@ def json_object(value: bytes) -> dict[str, Any] | None:
             text = json.dumps(_decode(text), ensure_ascii=False)
             text = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
         parsed = _decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return parsed if isinstance(parsed, dict) else None
 

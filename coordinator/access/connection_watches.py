@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from coordinator.errors import RequestError, Status
-
-ItemT = TypeVar("ItemT")
 
 USER_CHANGED = "USER_CHANGED"
 """The error reason with which subscriptions to channels end when the connection's user changes."""
@@ -25,7 +23,7 @@ class ConnectionWatches:
     def __init__(self) -> None:
         self._ends: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
 
-    def add(self, item: ItemT, end: Callable[[ItemT], None]) -> None:
+    def add[ItemT](self, item: ItemT, end: Callable[[ItemT], None]) -> None:
         """Adds a watch or a subscription, with the function that ends it."""
         self._ends[item] = end
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from heapq import nlargest
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -20,10 +19,8 @@ QUOTAS_MAX = 20
 RESOURCES = ("keys", "size_bytes", "sessions")
 """The limits of a quota that the report covers. Their usage is the same on all members."""
 
-VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
-
-def without_details(vitals: VitalsT, user: str) -> VitalsT:
+def without_details[VitalsT: (Vitals, messages.Vitals)](vitals: VitalsT, user: str) -> VitalsT:
     """Returns a member's health data with key names and the texts of backup and reload errors hidden.
 
     The error texts are hidden because they may contain file names. Of the tight limits, only those of `user` and of the

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import islice
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -35,8 +34,6 @@ from coordinator_common.flags.rollouts import VERSIONS_MAX, replacing
 from coordinator_common.flags.switch import switched_off
 from coordinator_common.flags.table import PREFIX, name_of
 from coordinator_common.printing import spell_key
-
-OpT = TypeVar("OpT", bound=Op)
 
 
 def blind_puts(op: Op, rights: Rights, *, mirrors: bool) -> set[Put]:
@@ -171,7 +168,7 @@ def _made(op: Op, result: Result, puts: set[Put]) -> list[Put]:
     return [step for step, _ in steps_of(op, result) if isinstance(step, Put) and step in puts]
 
 
-def _with_values(op: OpT, values: dict[Put, bytes]) -> OpT:
+def _with_values[OpT: Op](op: OpT, values: dict[Put, bytes]) -> OpT:
     if isinstance(op, Txn):
         success, failure = (
             tuple(_with_values(inner, values) for inner in branch)

@@ -13,12 +13,10 @@ import ipaddress
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.errors import RequestError, Status
 from coordinator.settings.core import Limits
-
-ResultT = TypeVar("ResultT")
 
 
 def source_of(host: str) -> str:
@@ -66,7 +64,7 @@ class LoginQueue:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    async def run(
+    async def run[ResultT](
         self,
         source: str,
         name: str,

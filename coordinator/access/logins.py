@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from coordinator.access import tokens
 from coordinator.access.login_queue import LoginQueue, source_of
@@ -23,8 +23,6 @@ from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.model import User
-
-ResultT = TypeVar("ResultT")
 
 REMEMBERED_MAX = 10_000
 """The maximum number of correct passwords that are remembered, so that they need not be hashed with argon2 again."""
@@ -63,7 +61,7 @@ def _matches(password_hash: str, password: str) -> bool:
 
     try:
         return argon2.PasswordHasher().verify(password_hash, password)
-    except (argon2.exceptions.VerificationError, argon2.exceptions.InvalidHashError):
+    except argon2.exceptions.VerificationError, argon2.exceptions.InvalidHashError:
         return False
 
 
@@ -168,7 +166,7 @@ class Logins:
             user = await self.queue.run(_source(), name, refuse, recall)
             return self._issue(name, user.epoch, LASTING_MS)
 
-    async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
+    async def in_turn[ResultT](self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
         """Runs `check`, which verifies other credentials, in the same queue as passwords. Raises RequestError."""
         return await self.queue.run(_source(), name, check)
 
@@ -257,7 +255,7 @@ class Logins:
             revision=self._node.state.revision,
         )
 
-    async def _aside(self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
+    async def _aside[ResultT](self, work: Callable[..., ResultT], *arguments: str) -> ResultT:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
     def close(self) -> None:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from coordinator.access.identity import Identifier
 from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
@@ -23,8 +23,6 @@ from coordinator.net.rpc import (
     split_method,
 )
 from coordinator.node.health.freshness import Freshness, NotCurrent
-
-MadeT = TypeVar("MadeT")
 
 USERS_MAX = 1000
 """The maximum number of users whose objects a `PerUser` caches."""
@@ -80,7 +78,7 @@ class _WithoutToken:
     metadata: Mapping[str, str] = field(default_factory=dict)
 
 
-class PerUser(Generic[MadeT]):
+class PerUser[MadeT]:
     """Builds an object for each user on demand, and caches it between calls."""
 
     def __init__(self, identify: Callable[[Call], str], build: Callable[[str], MadeT]) -> None:

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cache
 from heapq import merge
 from itertools import islice
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -29,8 +29,6 @@ from coordinator.errors import invalid
 from coordinator.node.messages import SubscriberRow
 from coordinator.state.model import Access, author_and_time
 from coordinator.work.steps import TimeSlicer
-
-ItemT = TypeVar("ItemT")
 
 ITEMS_MAX = 10_000
 """The maximum number of subscribers or dependencies in one response."""
@@ -344,7 +342,7 @@ class UserSubscribers:
                 await self._slicer.step()
         return found
 
-    async def _first(
+    async def _first[ItemT](
         self, items: Iterable[ItemT], key: Callable[[ItemT], Any], limit: int = ITEMS_MAX
     ) -> list[ItemT]:
         """Returns the `limit` smallest items in ascending order."""

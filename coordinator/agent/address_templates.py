@@ -78,7 +78,7 @@ def evaluate(text: str, assigned: Sequence[Assigned], private: Callable[[], str]
                 if isinstance(value, str):
                     raise ValueError
                 value = _step(words, value) if number else _source(words, value)
-            except (KeyError, ValueError, OverflowError, re.error):
+            except KeyError, ValueError, OverflowError, re.error:
                 raise ConfigError(f"{template[0]}: `{' '.join(words)}` is not supported") from None
         if not isinstance(value, str):
             raise ConfigError(f'{template[0]}: end it with | attr "address"')

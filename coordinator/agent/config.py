@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_network
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import field, inspect
@@ -22,9 +22,6 @@ from coordinator.gateways.consul.documents import Document, convert
 from coordinator.gateways.consul.durations import SECOND, Duration
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.requests import AgentService, ServiceCheck
-
-KindT = TypeVar("KindT")
-
 
 TlsVersion = Literal[
     "", "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13"
@@ -321,7 +318,7 @@ def _blocks(source: Source, *names: str) -> Iterator[dict[str, Any]]:
             yield from value
 
 
-def _converted(kind: type[KindT], source: Source, block: object, *words: str) -> KindT:
+def _converted[KindT](kind: type[KindT], source: Source, block: object, *words: str) -> KindT:
     try:
         return convert(kind, block)
     except (msgspec.ValidationError, ValueError) as error:

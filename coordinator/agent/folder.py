@@ -114,7 +114,7 @@ class Folder:
         try:
             saved = msgspec.json.decode(self._results.read_bytes(), type=dict[str, SavedResult])
             return saved, self._results.stat().st_mtime
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return {}, 0.0
 
     def save_results(self, results: Mapping[str, SavedResult]) -> None:

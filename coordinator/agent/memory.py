@@ -6,15 +6,12 @@ import asyncio
 import math
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 
 OVERHEAD_BYTES = 1024
 """The estimated memory that an entry needs in addition to its content."""
 
-AnswerT = TypeVar("AnswerT")
 
-
-class LastAnswers(Generic[AnswerT]):
+class LastAnswers[AnswerT]:
     """A cache of limited size. When it is full, it evicts the answers that were least recently stored."""
 
     def __init__(self, size_bytes_max: int) -> None:

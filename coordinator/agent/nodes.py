@@ -422,7 +422,7 @@ class Nodes:
             reply = await self._send(_Attempt(url, FIND_S), "GET", CLUSTER)
             # Nodes of earlier releases don't know the path.
             return int(reply.body) if reply.status == 200 else 0
-        except (_Failed, ValueError):
+        except _Failed, ValueError:
             return 0
 
     def _probe(self, node: str) -> asyncio.Task[_Failed | None]:

@@ -58,6 +58,6 @@ def addresses_in(answer: bytes, at: int) -> list[bytes]:
             at += _RECORD.size + size
             if _SIZES.get(type) == size and at <= len(answer):
                 found.append(answer[at - size : at])
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         pass
     return found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.api.render import key_columns, key_value
 from coordinator.net.protobuf import field
@@ -28,8 +28,6 @@ Within these bounds, a new run ends where a cached run begins, so that adding ke
 
 _KVS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["kvs"].number
 _COLUMNS = kv_pb2.RangeResponse.DESCRIPTOR.fields_by_name["columns"].number
-
-ItemT = TypeVar("ItemT")
 
 
 class EncodedKeyCache:
@@ -80,7 +78,7 @@ class EncodedKeyCache:
             place += len(entry[0])
         return encoded
 
-    def encode_other(self, item: ItemT, encode: Callable[[ItemT], bytes]) -> bytes:
+    def encode_other[ItemT](self, item: ItemT, encode: Callable[[ItemT], bytes]) -> bytes:
         """Returns the cached encoding of any other immutable object, such as an instance of a service."""
         identity = id(item)
         entry = self._new.get(identity)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -61,10 +61,8 @@ Encoding a single key is as fast as looking it up, and caching it would evict en
 COLUMNS_KEYS_MIN = 32
 """The minimum number of keys for a reply in the column format, which has one list per field (`KeyColumns`)."""
 
-QueryT = TypeVar("QueryT", Range, Txn)
 
-
-class _Read(msgspec.Struct, Generic[QueryT], gc=False):
+class _Read[QueryT: (Range, Txn)](msgspec.Struct, gc=False):
     """A read request that waits until this member's data is recent enough to answer it."""
 
     query: QueryT
@@ -136,7 +134,7 @@ class KVService:
         self._convert.check_size(request)
         return self._wait(deadline, _Read(self._convert.range(request), request), readable)
 
-    def _wait(
+    def _wait[QueryT: (Range, Txn)](
         self, deadline: float, read: _Read[QueryT], readable: Readable
     ) -> Awaitable[_Read[QueryT]]:
         self._scheduler.admit(self._node.user, reads=True)
@@ -146,7 +144,9 @@ class KVService:
             return self._wait_for(revision, deadline, read)
         return readable(read, local=request.local, deadline=deadline)
 
-    async def _wait_for(self, revision: int, deadline: float, read: _Read[QueryT]) -> _Read[QueryT]:
+    async def _wait_for[QueryT: (Range, Txn)](
+        self, revision: int, deadline: float, read: _Read[QueryT]
+    ) -> _Read[QueryT]:
         await self._node.read(local=read.request.local, min_revision=revision, deadline=deadline)
         return read
 

@@ -245,7 +245,7 @@ def _own(value: object) -> bytes:
     """Encodes the value for `Instance.own` as JSON, which takes less memory than objects; empty if it is too large."""
     try:
         encoded = b"" if value is None else msgspec.json.encode(value)
-    except (RecursionError, OverflowError, ValueError):
+    except RecursionError, OverflowError, ValueError:
         return b""
     return encoded if len(encoded) <= OWN_SIZE_BYTES_MAX else b""
 
@@ -255,7 +255,7 @@ def pack_address(address: str) -> bytes:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         return socket.inet_pton(family, address)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""
 
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import structlog
 
@@ -30,12 +29,10 @@ from coordinator_common.certificates.chains import spell_time
 from coordinator_common.certificates.reloading import Reloads, is_half_written, readable_authorities
 from coordinator_common.certificates.x509 import Purpose
 
-T = TypeVar("T")
-
 log = structlog.get_logger()
 
 
-class Renewable(Generic[T]):
+class Renewable[T]:
     """Holds an object built from certificate files, such as a TLS context, and rebuilds it when a file changes."""
 
     admission: Admission

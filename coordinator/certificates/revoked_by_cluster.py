@@ -49,11 +49,11 @@ def read_remembered(data_dir: Path) -> dict[str, str]:
     file = data_dir / FILE
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, str])
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     except OSError as error:
         raise ConfigError(f"can't read {file}: {error.strerror}") from None
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise ConfigError(
             f"{file} is damaged: delete it, and the node takes the revoked certificates from the cluster"
         ) from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Undecided, Unreachable
 from coordinator_common.addresses import name_for_tls
@@ -14,8 +14,6 @@ from coordinator_common.services.check_definitions import LOOPBACK_HOSTS, Target
 
 ATTEMPTS_MAX = 2
 """How many addresses are tried at the same time. Each attempt takes a file descriptor."""
-
-ResultT = TypeVar("ResultT")
 
 
 class NotRun(Exception):
@@ -43,7 +41,7 @@ class Dialer:
         self._committed: asyncio.Task[Any] | None = None
         self._answered: Address | None = None
 
-    async def dial(
+    async def dial[ResultT](
         self, host: str, port: int, attempt: Callable[[Address], Coroutine[Any, Any, ResultT]]
     ) -> ResultT:
         """Calls `attempt` with the allowed addresses of a host, and returns the first result.
@@ -103,7 +101,7 @@ class Dialer:
             raise Unreachable(f"{found[0]}: this check may not connect to a node's loopback")
         return allowed
 
-    async def _race(
+    async def _race[ResultT](
         self, waiting: list[Address], attempt: Callable[[Address], Coroutine[Any, Any, ResultT]]
     ) -> ResultT:
         attempts: dict[asyncio.Task[ResultT], Address] = self._attempts

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, OrderedDict, deque
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 SHARE_FACTOR = 4
 """A service gets no further place while it holds this many times the number of places that are free."""
 
 
-class Schedule(Generic[T]):
+class Schedule[T]:
     """A priority queue of items by the time at which they are due. Each item is in it at most once."""
 
     def __init__(self) -> None:
@@ -72,7 +69,7 @@ class _Places:
             del self._held[service]
 
 
-class ConcurrencyLimit(Generic[T]):
+class ConcurrencyLimit[T]:
     """Limits how many items run at the same time. Services take turns, and each leaves places free for the others.
 
     A check of an unresponsive target holds its place until its timeout. Such items therefore start after all others,

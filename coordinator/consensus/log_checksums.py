@@ -116,7 +116,7 @@ def decode_log_checksums(content: bytes) -> list[Fingerprint]:
     """Returns the fingerprints in a MessagePack array, or an empty list if the array can't be read."""
     try:
         return msgspec.msgpack.decode(content, type=list[Fingerprint])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
 
 

@@ -79,5 +79,5 @@ def read_notice(message: Payload) -> Notice | None:
         return None
     try:
         return _decoder.decode(message.content[len(_PREFIX) :])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from types import UnionType
-from typing import Any, Generic, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 from urllib.parse import unquote_to_bytes
 
 import msgspec
@@ -30,7 +30,6 @@ VALUES_MAX = 250_000
 """The maximum number of JSON values in a request body. The largest valid feature flag has fewer values."""
 PREFIX = "/api/v1"
 
-DocumentT = TypeVar("DocumentT")
 
 Handler = Callable[..., Awaitable[Any]]
 
@@ -43,7 +42,7 @@ _FAULT = re.compile(r"(.*?)(?: - at `\$\.?(.*)`)?", re.DOTALL)
 
 
 @dataclass(frozen=True)
-class Reply(Generic[DocumentT]):
+class Reply[DocumentT]:
     """A handler's result: a JSON document together with the HTTP status and headers to send."""
 
     document: DocumentT

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -27,8 +26,6 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import TxnResult
-
-OpT = TypeVar("OpT", bound=Put | DeleteRange)
 
 ATTEMPTS_MAX = 10
 """The maximum number of attempts of a conditional write that conflicts with concurrent writes."""
@@ -97,7 +94,7 @@ async def run(node: UserNode, txn: Txn) -> int | None:
     return outcome.revision if result.succeeded else None
 
 
-def keeping_session(node: UserNode, op: OpT) -> OpT:
+def keeping_session[OpT: Put | DeleteRange](node: UserNode, op: OpT) -> OpT:
     """Adjusts a put so that it does not detach an existing key from the session that owns the key.
 
     The put is left unchanged if the user may not read the key.

@@ -32,7 +32,7 @@ def position_of(token: str | None) -> bytes:
         return b""
     try:
         found = base64.b64decode(token + "=" * (-len(token) % 4), b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         found = b""
     if not found:
         raise invalid("next", "is not one that an earlier page came with")

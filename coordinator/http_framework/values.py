@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -69,9 +69,6 @@ class Entry(Struct, kw_only=True):
     session: Annotated[Id, Meta(description="The session that owns the key.")] | UnsetType = UNSET
 
 
-EntryT = TypeVar("EntryT", bound=Entry)
-
-
 def text_of(content: bytes) -> tuple[str | UnsetType, str | UnsetType]:
     """Returns `(text, UNSET)` for valid UTF-8, and `(UNSET, base64)` for other bytes."""
     try:
@@ -98,7 +95,7 @@ def shorten(value: bytes, size_max: int | None) -> bytes:
     return value[:size_max]
 
 
-def entry(
+def entry[EntryT: Entry](
     kv: KeyValue,
     *,
     keys_only: bool = False,
@@ -132,7 +129,7 @@ def bytes_of(
             raise invalid(field, f"excludes {field}_base64")
         try:
             return base64.b64decode(encoded, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise invalid(f"{field}_base64", "is not valid base64") from None
     if isinstance(text, UnsetType):
         if default is None:

@@ -179,7 +179,7 @@ class Acceptor:
         for _ in range(most - self.waiting_handshakes):
             try:
                 accepted, address = self._socket.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 # The system is out of descriptors or memory; the next attempt would fail, too.

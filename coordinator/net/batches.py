@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coordinator.net.rpc import Call, SplitMethod
 from coordinator.work.scheduler import Kind, current_scheduler
@@ -22,9 +22,6 @@ CALLS_MAX = 64
 """Beginning this many calls takes about a millisecond, during which no other client is served."""
 SPREAD_S, SPREAD_SHARE = 0.01, 0.01
 """The timeouts of a batch's calls differ from the first by at most this time, and by at most this share of it."""
-
-CallT = TypeVar("CallT")
-ReceivedT = TypeVar("ReceivedT", contravariant=True)
 
 
 def may_share_deadline(first_s: float | None, other_s: float | None) -> bool:
@@ -42,7 +39,7 @@ class Readable(Protocol):
     ) -> Awaitable[Any]: ...
 
 
-class Receiver(Protocol[ReceivedT]):
+class Receiver[ReceivedT](Protocol):
     """The server of a batch, which learns of the end of each call exactly once."""
 
     def succeeded(self, results: Iterable[tuple[ReceivedT, Any]]) -> None:
@@ -54,7 +51,7 @@ class Receiver(Protocol[ReceivedT]):
         ...
 
 
-class _SharedRead(Generic[CallT]):
+class _SharedRead[CallT]:
     """One wait for the state, with the reads that depend on it."""
 
     __slots__ = ("future", "values")
@@ -65,7 +62,7 @@ class _SharedRead(Generic[CallT]):
         self.future = asyncio.ensure_future(waits)
 
 
-class Batch(asyncio.Future[None], Generic[CallT]):
+class Batch[CallT](asyncio.Future[None]):
     """The calls of a batch. As a future, it is done when all have ended, and cancelling it cancels them.
 
     `SplitMethod.begin` gets this object in place of a request, and calls `begin_each` or `begin_reads`. So whatever

@@ -46,6 +46,6 @@ def _unanswered_s(found: socket.socket) -> float:
     try:
         info = found.getsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_INFO", 0), _TCP_INFO.size)
         retransmissions, silent_ms = _TCP_INFO.unpack(info)
-    except (OSError, ValueError, struct.error):
+    except OSError, ValueError, struct.error:
         return 0.0  # The connection has just been closed, or does not use TCP.
     return float(silent_ms) / 1000 if retransmissions else 0.0

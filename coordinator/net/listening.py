@@ -50,7 +50,7 @@ def waiting_connections(listening: socket.socket) -> int:
     try:
         info = listening.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _UNACKED.size)
         return int(_UNACKED.unpack(info)[0])
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0
 
 

@@ -62,7 +62,7 @@ class Outflow:
         try:
             info = found.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             acknowledged, unsent = _TCP_INFO.unpack(info)
-        except (OSError, ValueError, struct.error):
+        except OSError, ValueError, struct.error:
             return 0, 0  # The connection has just been closed, or does not use TCP.
         return acknowledged, unsent
 

@@ -7,7 +7,7 @@ import enum
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
@@ -41,7 +41,6 @@ from coordinator.state.stamp_time import StampTime
 from coordinator.state.znodes.reads import Znodes
 from coordinator_common.diagnosis.facts import Examination
 
-ValueT = TypeVar("ValueT")
 AnswerDelegated = Callable[[Any], Awaitable[DelegatedReport | None]]
 
 EXAMINE_S = 1.0
@@ -368,7 +367,7 @@ class Node(Protocol):
         """
         ...
 
-    def readable(
+    def readable[ValueT](
         self, value: ValueT, *, local: bool, deadline: float, count: Callable[[], int] = one_read
     ) -> asyncio.Future[ValueT]:
         """Like `read` without `min_revision`, but returns a future, whose result is `value`.
@@ -600,7 +599,7 @@ class UncheckedNode(Node, Protocol):
         """Like `Node.read`, but the caller continues only when the scheduler gives `user` a turn."""
         ...
 
-    def readable(
+    def readable[ValueT](
         self,
         value: ValueT,
         *,

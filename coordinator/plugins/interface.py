@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     import asyncio
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
     """Returns the response for a request that was refused."""
 
-SharedT = TypeVar("SharedT")
 
 STALE = "X-Coordinator-Stale"
 """The header that marks every HTTP response with data from a stale member; its value is `yes`."""
@@ -415,6 +414,6 @@ class Host(Background, Protocol):
         """Returns the current metrics of the host and of all gateways."""
         ...
 
-    def shared(self, make: Callable[[Host], SharedT]) -> SharedT:
+    def shared[SharedT](self, make: Callable[[Host], SharedT]) -> SharedT:
         """Returns the result of `make`, which is called only once per node, so that gateways can share an object."""
         ...

@@ -20,7 +20,7 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.http.health import register_health
 from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
-from coordinator.plugins.interface import Caller, Gateway, Host, SharedT, Site, User
+from coordinator.plugins.interface import Caller, Gateway, Host, Site, User
 from coordinator.server.callers import NamedUser
 from coordinator.server.clone_hold import CloneHold
 from coordinator.server.linearizable_reads import LinearizableReads
@@ -237,7 +237,7 @@ class NodeHost:
         for collector in self._collectors:
             yield from collector.collect()
 
-    def shared(self, make: Callable[[Host], SharedT]) -> SharedT:
+    def shared[SharedT](self, make: Callable[[Host], SharedT]) -> SharedT:
         if make not in self._shared:
             self._shared[make] = make(self)
         found: SharedT = self._shared[make]

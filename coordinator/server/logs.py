@@ -76,7 +76,7 @@ def _drop_unwritten() -> None:
     """Discards buffered log lines that can't be written, because they would make Python exit with code 120."""
     try:
         sys.stderr.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         drop_output(sys.stderr)
 
 

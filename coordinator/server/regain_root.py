@@ -80,7 +80,7 @@ async def answer_requests(node: UserNode, data_dir: Path, record: Record) -> NoR
             continue
         try:
             request = msgspec.json.decode(content, type=Request)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             log.warning("a request to regain root can't be read, and is ignored")
             continue
         event, reply = change("regain root", name=request.user), Reply(request.id)

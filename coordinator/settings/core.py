@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from coordinator.errors import ConfigError
 from coordinator.naming import NAME_PATTERN, NAME_RULE, reachable
@@ -29,8 +28,6 @@ MIB = 1024 * KIB
 GIB = 1024 * MIB
 
 JOIN_ADDRESSES_MAX = 64
-
-SectionT = TypeVar("SectionT", bound=Section)
 
 
 @dataclass(frozen=True)
@@ -661,7 +658,7 @@ class Settings(Section):
         """Returns the address at which clients reach this node, given the peer address that the cluster has stored."""
         return self.advertised_client_address or reachable(self.client_address, address_for_peers)
 
-    def of(self, kind: type[SectionT]) -> SectionT:
+    def of[SectionT: Section](self, kind: type[SectionT]) -> SectionT:
         """Returns the settings section of the class `kind`, with default values if no such section was given."""
         return next((each for each in self.sections if isinstance(each, kind)), None) or kind()
 

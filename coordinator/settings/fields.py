@@ -16,7 +16,7 @@ import ipaddress
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from coordinator.errors import ConfigError
 from coordinator.naming import is_wildcard, split_address
@@ -31,8 +31,6 @@ NETWORKS_MAX = 256
 _BOOLEANS = dict.fromkeys(("true", "1", "yes", "on"), True) | dict.fromkeys(
     ("false", "0", "no", "off", ""), False
 )
-
-ValueT = TypeVar("ValueT")
 
 
 @dataclass(frozen=True)
@@ -120,7 +118,7 @@ def is_served(section: Section) -> bool:
     return any(addresses(section)) or not any(each.listening for each in declared(type(section)))
 
 
-def declare(default: ValueT, setting: Setting, *, secret: bool = False) -> ValueT:
+def declare[ValueT](default: ValueT, setting: Setting, *, secret: bool = False) -> ValueT:
     """Declares a setting with a parser of its own. A `secret` setting is left out of `repr`."""
     return dataclasses.field(default=default, repr=not secret, metadata={Setting: setting})
 
@@ -282,7 +280,7 @@ def _choice(words: tuple[str, ...], synonyms: Mapping[str, str], name: str, valu
 def _number(least: int, most: int | None, name: str, value: Any) -> int:
     try:
         number = None if isinstance(value, bool | float) else int(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         number = None
     if number is not None and number >= least and (most is None or number <= most):
         return number

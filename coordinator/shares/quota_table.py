@@ -17,7 +17,7 @@ from coordinator.state.model import Batch, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator_common import quota_keys
-from coordinator_common.quota_keys import PrefixQuota, QuotaT, UserQuota
+from coordinator_common.quota_keys import PrefixQuota, UserQuota
 
 PAGE_KEYS = 5_000
 """The number of keys that are measured in one step, which takes about two milliseconds."""
@@ -151,7 +151,9 @@ class QuotaTable:
             self._lengths[len(prefix)] += 1
 
 
-def _quota_in(kv: KeyValue | None, kind: type[QuotaT]) -> QuotaT | None:
+def _quota_in[QuotaT: (PrefixQuota, UserQuota)](
+    kv: KeyValue | None, kind: type[QuotaT]
+) -> QuotaT | None:
     if kv is None:
         return None
     quota = quota_keys.read_quota(kv.value, kind)

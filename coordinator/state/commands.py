@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Never, TypeVar
+from typing import Annotated, Never
 
 import msgspec
 
@@ -831,10 +831,8 @@ LeaderCommand = (
 """The commands that only the leader proposes, on its own initiative. No user may request them, not even root."""
 Command = ClientCommand | LeaderCommand
 
-AnswerT = TypeVar("AnswerT")
 
-
-def unhandled(command: Never, answer: AnswerT) -> AnswerT:
+def unhandled[AnswerT](command: Never, answer: AnswerT) -> AnswerT:
     """Returns `answer`, which the caller chooses as the safe result for a type of command that it doesn't handle.
 
     As with `assert_never`, mypy reports the call if a case is missing. Unlike `assert_never`, this function does not

@@ -15,15 +15,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator
 from itertools import filterfalse, islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from sortedcontainers import SortedList
 
-Key = TypeVar("Key", bound=int | bytes | str)
-Value = TypeVar("Value")
 
-
-class FrozenMap(Generic[Key, Value]):
+class FrozenMap[Key: int | bytes | str, Value]:
     """A view of a `CopyOnWriteMap`, its *source*, as it was at one moment. It can be read until it is released.
 
     The values are shared with the source, so the reader must not change them.
@@ -69,7 +66,7 @@ class FrozenMap(Generic[Key, Value]):
             self._removed.add(key)
 
 
-class CopyOnWriteMap(Generic[Key, Value]):
+class CopyOnWriteMap[Key: int | bytes | str, Value]:
     """A sorted map that can be frozen.
 
     A value that a frozen map may share must be replaced, not changed in place (see `freeze_count`).

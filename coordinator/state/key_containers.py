@@ -9,11 +9,8 @@ from __future__ import annotations
 import ctypes
 from bisect import bisect_left
 from collections.abc import Iterable
-from typing import Generic, TypeVar
 
 from sortedcontainers import SortedList
-
-Value = TypeVar("Value")
 
 PARTS = 64
 """The number of dicts in a `KeyMap`; a power of two. A dict with 50,000 keys takes 4 ms to grow."""
@@ -24,7 +21,7 @@ untrack.argtypes = (ctypes.py_object,)
 untrack.restype = None
 
 
-class KeyMap(Generic[Value]):
+class KeyMap[Value]:
     """A map that spreads its keys over many dicts, so that growing copies only one small dict at a time."""
 
     __slots__ = ("parts",)

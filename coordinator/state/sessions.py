@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from sortedcontainers import SortedList
@@ -195,9 +195,6 @@ class RequestResults(msgspec.Struct, gc=False):
         )
 
 
-ResultT = TypeVar("ResultT", bound=Result)
-
-
 def _is_plain_put(result: Result) -> bool:
     """Returns whether a result comes from a single put and has no previous value. Most results are of this kind."""
     if type(result) is TxnResult and len(result.responses) == 1:
@@ -205,7 +202,7 @@ def _is_plain_put(result: Result) -> bool:
     return type(result) is PutResult and result.prev is None
 
 
-def _plain(result: ResultT) -> ResultT:
+def _plain[ResultT: Result](result: ResultT) -> ResultT:
     """Returns the result without the Consul and ZooKeeper metadata of its keys.
 
     The snapshot format has no place for that metadata in a stored result.

@@ -14,7 +14,7 @@ from collections.abc import Callable
 def _find_trim() -> Callable[[int], int] | None:
     try:
         trim = ctypes.CDLL(None).malloc_trim
-    except (OSError, AttributeError, TypeError):
+    except OSError, AttributeError, TypeError:
         return None  # Only glibc has `malloc_trim`.
     trim.argtypes = (ctypes.c_size_t,)
     return trim

@@ -10,7 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 TURN_SESSIONS = 1_000
 """The budget for one turn of the event loop, as a number of sessions. Looking at a session takes about 5 µs."""
@@ -27,8 +27,6 @@ The cost is high because the check may end a stream or a connection.
 
 Job = Iterator[int]
 """A job yields wherever it may pause. It yields the number of sessions that it has handled since its last yield."""
-
-ItemT = TypeVar("ItemT")
 
 
 class Jobs:
@@ -95,7 +93,7 @@ class Jobs:
         self._run()
 
 
-class Rechecks(Generic[ItemT]):
+class Rechecks[ItemT]:
     """Calls a check function on many client streams or connections, spread over several turns of the event loop.
 
     An item that is added again while it waits is checked only once.
@@ -120,7 +118,7 @@ class Rechecks(Generic[ItemT]):
         return RECHECK_SESSIONS
 
 
-def parts(items: Iterable[ItemT]) -> Iterator[list[ItemT]]:
+def parts[ItemT](items: Iterable[ItemT]) -> Iterator[list[ItemT]]:
     """Yields the items in lists of `PART_SESSIONS`."""
     rest = iter(items)
     while part := list(islice(rest, PART_SESSIONS)):

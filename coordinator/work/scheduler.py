@@ -23,7 +23,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from time import perf_counter
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from coordinator.errors import RequestError, Status
 from coordinator.limit_log import report_shedding
@@ -63,8 +63,6 @@ DECAY = 0.95
 """The weight of earlier slices in the moving average of a queue's speed."""
 SLICES_MIN = 8
 """A queue's speed is only estimated after this many slices, so that a single slow slice causes no refusals."""
-
-ValueT = TypeVar("ValueT")
 
 
 class Kind(enum.IntEnum):
@@ -114,7 +112,7 @@ keep-alives.
 """
 
 
-class Turn(asyncio.Future[ValueT]):
+class Turn[ValueT](asyncio.Future[ValueT]):
     """A future whose first callback runs within the scheduler, so that the scheduler can measure its duration.
 
     If a task awaits the future, that callback is the task's next step. Cancel the future to leave the queue.
@@ -223,7 +221,7 @@ class Scheduler:
         self.release(user, kind, turn, value)
         return turn
 
-    def release(self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
+    def release[ValueT](self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
         """Queues an existing future, whose work has become ready to run. At its turn, it gets the result `value`."""
         if self._later is not None:
             self._later.append((user, kind, turn, value))
@@ -234,7 +232,7 @@ class Scheduler:
         """Queues the next holder of a lock, which may still run in this turn of the loop."""
         self._add(user, Kind.LOCKED, turn, None)
 
-    def _add(self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
+    def _add[ValueT](self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
         turn.value = value
         queue = self.queues.get((user, kind))
         if queue is None:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import msgspec
 from msgspec.msgpack import decode, encode
@@ -36,8 +36,6 @@ WALL_TIME_FACTOR = 20
 """A job is also ended when its wall-clock time exceeds this multiple of its CPU time limit, plus a minute."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
 """The `RequestError.reason` for a job whose process was killed or has crashed."""
-
-ResultT = TypeVar("ResultT")
 
 
 class _Worker:
@@ -113,7 +111,7 @@ class Workers:
         self._threads = ThreadPoolExecutor(PROCESSES_MAX, "worker")
         self._closed = False
 
-    async def run(
+    async def run[ResultT](
         self, user: str, function: Callable[..., ResultT], *arguments: Any, limit_s: float
     ) -> ResultT:
         """Runs a function in a worker, with `limit_s` of CPU time, and returns its result. Raises RequestError.

@@ -46,7 +46,7 @@ def wait_for(
     def is_expected() -> bool:
         try:
             seen[0] = find(cluster, i, name, type)
-        except (dns.resolver.NoNameservers, dns.resolver.LifetimeTimeout):
+        except dns.resolver.NoNameservers, dns.resolver.LifetimeTimeout:
             return False  # A node fails queries while it is still loading its state or is busy.
         return seen[0] == expected
 

@@ -28,7 +28,7 @@ class Writer:
                 key = f"/load/{self.name}/{number}"
                 try:
                     result = await client.put(key, key)
-                except (aio.OutcomeUnknown, aio.Unavailable, aio.DeadlineExceeded):
+                except aio.OutcomeUnknown, aio.Unavailable, aio.DeadlineExceeded:
                     self.unknown.append(key)
                     continue
                 self.acknowledged[key] = result.revision

@@ -220,7 +220,7 @@ def outcome(request, caller, kind, secret):
     sent = {"no": "", "right": right, "wrong": right[::-1]}[secret]
     try:
         return SERVED if request(caller, **{kind: sent}) else REFUSED
-    except (ConnectionError, ssl.SSLError, httpx.NetworkError, httpx.RemoteProtocolError):
+    except ConnectionError, ssl.SSLError, httpx.NetworkError, httpx.RemoteProtocolError:
         return CLOSED
 
 

@@ -7,10 +7,11 @@ import threading
 from collections.abc import Sequence
 
 import pytest
+from google.protobuf.message import Message
 
 import coordinator_client
 from coordinator_client import Put, aio
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._transport.failures import CallFailed, Failure
 from tests.cluster.harness import Cluster, wait_until
 
@@ -44,7 +45,7 @@ def note_lost_answers(client: aio.Client) -> list[Failure]:
     connection = client._connection
     attempt = connection.attempt
 
-    async def record(
+    async def record[Request: Message, Reply: Message](
         endpoint: str,
         method: Method[Request, Reply],
         request: Request,

@@ -39,7 +39,7 @@ async def write(client: aio.Client, first: int, count: int, unknown: list[str]) 
                 new = client.txn().when(aio.Key(key).version == 0).then(aio.Put(key, ""))
                 await new.commit()
                 done = True
-            except (aio.OutcomeUnknown, aio.Unavailable, aio.DeadlineExceeded):
+            except aio.OutcomeUnknown, aio.Unavailable, aio.DeadlineExceeded:
                 unknown.append(key)
 
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
@@ -17,7 +17,6 @@ from tests.support.hosts import HOST
 from tests.support.ports import find_free_ports
 
 TIMEOUT_S = 60.0
-ResultT = TypeVar("ResultT")
 
 
 @contextmanager
@@ -36,7 +35,7 @@ def node(folder: Path, **settings: Any) -> Iterator[str]:
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
-    def run(coroutine: Coroutine[None, None, ResultT]) -> ResultT:
+    def run[ResultT](coroutine: Coroutine[None, None, ResultT]) -> ResultT:
         return asyncio.run_coroutine_threadsafe(coroutine, loop).result(TIMEOUT_S)
 
     try:

@@ -68,7 +68,7 @@ class ConsulWorker:
                 status, text = reply.status, await reply.text()
         except aiohttp.ClientConnectorError:
             raise Refused from None
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             raise Unanswered from None
         if status in (200, 404):
             return json.loads(text) if status == 200 else None

@@ -142,7 +142,7 @@ class Worker:
         called_s = time.monotonic()
         try:
             found = await client.get(key)
-        except (aio.Unavailable, aio.DeadlineExceeded):
+        except aio.Unavailable, aio.DeadlineExceeded:
             self._trace.unanswered += 1
             return
         except aio.CoordinatorError as error:
@@ -165,7 +165,7 @@ class Worker:
             trace.unknown += 1
             trace.registers.append(Operation(self.name, key, input, None, called_s, None))
             return
-        except (aio.Unavailable, aio.DeadlineExceeded, aio.LimitExceeded):
+        except aio.Unavailable, aio.DeadlineExceeded, aio.LimitExceeded:
             if written is not None:
                 trace.refused.append(written)
             return
@@ -200,7 +200,7 @@ class Worker:
             trace.unknown += 1
             trace.counters.append(Operation(self.name, key, Add(1), None, called_s, None))
             return
-        except (aio.Unavailable, aio.DeadlineExceeded, aio.LimitExceeded):
+        except aio.Unavailable, aio.DeadlineExceeded, aio.LimitExceeded:
             trace.refused.append(value)
             return
         except aio.CoordinatorError as error:

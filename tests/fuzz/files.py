@@ -219,7 +219,7 @@ def check_identity(content: bytes) -> None:
     disk.append(IDENTITY, content)
     try:
         identity = read_identity(Path("folder"), disk)
-    except (ConfigError, DamageError):
+    except ConfigError, DamageError:
         return
     assert identity is not None
     again = FaultDisk()
@@ -283,7 +283,7 @@ def history_seeds() -> list[bytes]:
 def check_member_set(content: bytes) -> None:
     try:
         member_set = decode_member_set(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     assert member_set.voters
     assert decode_member_set(encode_member_set(member_set)) == member_set

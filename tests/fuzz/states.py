@@ -78,7 +78,7 @@ def check_entries(content: bytes) -> None:
         assert other.apply(entry) == applied
         try:
             count = len(decode_bundle(entry))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             count = 0
         assert len(applied.outcomes) == count
     assert machine.digest() == other.digest()

@@ -5,16 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from tests.linearizability.history import Operation, split_by_key
 from tests.linearizability.models import Model
 from tests.linearizability.narrowing import narrow
 from tests.linearizability.search import Verdict, search
-
-StateT = TypeVar("StateT", bound=Hashable)
-InputT = TypeVar("InputT", bound=Hashable)
-OutputT = TypeVar("OutputT")
 
 NARROWING_TIMEOUT_S = 20.0
 
@@ -31,7 +26,7 @@ class Report:
     """A counterexample for each key that is not linearizable, and the names of undecided keys."""
 
 
-def check(
+def check[StateT: Hashable, InputT: Hashable, OutputT](
     model: Model[StateT, InputT, OutputT],
     operations: Iterable[Operation[InputT, OutputT]],
     *,

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Generic, TypeVar
-
-InputT = TypeVar("InputT")
-OutputT = TypeVar("OutputT")
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[InputT, OutputT]):
+class Operation[InputT, OutputT]:
     """One call. It took effect at one moment between its start and its end.
 
     If it has no end (`returned_s` is None), its outcome is unknown: it takes effect at any time after its start, or
@@ -44,10 +40,10 @@ class Operation(Generic[InputT, OutputT]):
         return replace(self, output=None, returned_s=None)
 
 
-History = list[Operation[InputT, OutputT]]
+type History[InputT, OutputT] = list[Operation[InputT, OutputT]]
 
 
-def split_by_key(
+def split_by_key[InputT, OutputT](
     operations: Iterable[Operation[InputT, OutputT]],
 ) -> dict[str, History[InputT, OutputT]]:
     """Returns the history of each key.

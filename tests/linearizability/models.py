@@ -5,14 +5,10 @@ from __future__ import annotations
 import enum
 from collections.abc import Hashable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
-
-StateT = TypeVar("StateT", bound=Hashable)
-InputT = TypeVar("InputT", bound=Hashable, contravariant=True)
-OutputT = TypeVar("OutputT", contravariant=True)
+from typing import Protocol
 
 
-class Model(Protocol[StateT, InputT, OutputT]):
+class Model[StateT: Hashable, InputT: Hashable, OutputT](Protocol):
     """The sequential specification of an object. Every method is pure, and states can be compared and hashed."""
 
     def start(self) -> StateT:

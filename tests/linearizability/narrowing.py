@@ -14,19 +14,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from tests.linearizability.history import History, Operation
 from tests.linearizability.models import Model
 from tests.linearizability.search import Verdict, search
 
-StateT = TypeVar("StateT", bound=Hashable)
-InputT = TypeVar("InputT", bound=Hashable)
-OutputT = TypeVar("OutputT")
-
 
 @dataclass(frozen=True)
-class Counterexample(Generic[StateT, InputT, OutputT]):
+class Counterexample[StateT: Hashable, InputT: Hashable, OutputT]:
     """Operations on one key that no order explains."""
 
     start: StateT
@@ -63,7 +58,7 @@ class Counterexample(Generic[StateT, InputT, OutputT]):
         return "\n".join(lines)
 
 
-def narrow(
+def narrow[StateT: Hashable, InputT: Hashable, OutputT](
     model: Model[StateT, InputT, OutputT],
     operations: Sequence[Operation[InputT, OutputT]],
     *,
@@ -112,7 +107,9 @@ def _first(holds: Callable[[int], bool], count: int) -> int:
     return low
 
 
-def _until(operations: History[InputT, OutputT], end_s: float) -> History[InputT, OutputT]:
+def _until[InputT: Hashable, OutputT](
+    operations: History[InputT, OutputT], end_s: float
+) -> History[InputT, OutputT]:
     return [
         one if one.returned_s is not None and one.returned_s <= end_s else one.forgotten()
         for one in operations
@@ -120,7 +117,9 @@ def _until(operations: History[InputT, OutputT], end_s: float) -> History[InputT
     ]
 
 
-def _since(operations: History[InputT, OutputT], cut_s: float) -> History[InputT, OutputT]:
+def _since[InputT: Hashable, OutputT](
+    operations: History[InputT, OutputT], cut_s: float
+) -> History[InputT, OutputT]:
     return [
         one if one.called_s > cut_s else one.forgotten()
         for one in operations

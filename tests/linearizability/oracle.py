@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import TypeVar
 
 from hypothesis import strategies as st
 
@@ -19,7 +18,6 @@ from tests.linearizability.models import (
     Swap,
 )
 
-T = TypeVar("T")
 RegisterOperation = Operation[RegisterInput, Answer]
 OPERATIONS_MAX = 5
 

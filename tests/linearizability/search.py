@@ -24,14 +24,9 @@ import enum
 import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from tests.linearizability.history import Operation
 from tests.linearizability.models import Model
-
-StateT = TypeVar("StateT", bound=Hashable)
-InputT = TypeVar("InputT", bound=Hashable)
-OutputT = TypeVar("OutputT")
 
 CONFIGURATIONS_PER_CLOCK_CHECK = 256
 
@@ -54,7 +49,7 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class _Configuration(Generic[StateT]):
+class _Configuration[StateT: Hashable]:
     base: int
     window: int
     """Bit i is set if the known operation `base + i` is placed. Bit 0 is never set."""
@@ -63,7 +58,7 @@ class _Configuration(Generic[StateT]):
     state: StateT
 
 
-def search(
+def search[StateT: Hashable, InputT: Hashable, OutputT](
     model: Model[StateT, InputT, OutputT],
     operations: Sequence[Operation[InputT, OutputT]],
     *,
@@ -75,7 +70,7 @@ def search(
     return _Search(model, operations).run(start, clock() + timeout_s, clock)
 
 
-class _Search(Generic[StateT, InputT, OutputT]):
+class _Search[StateT: Hashable, InputT: Hashable, OutputT]:
     def __init__(
         self,
         model: Model[StateT, InputT, OutputT],

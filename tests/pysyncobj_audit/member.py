@@ -8,7 +8,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pysyncobj.syncobj as syncobj
 
@@ -18,8 +18,6 @@ from tests.unit.consensus.stage import entries
 HEARTBEAT_S = 10
 ELECTION_S_MIN = 60
 ELECTION_S_MAX = 120
-
-M = TypeVar("M")
 
 
 class RefusedToStart(Exception):
@@ -280,7 +278,7 @@ class Member(ABC):
         for sender in senders:
             await self.receive(sender, AppendAck(term or self.term, False, 0, index))
 
-    def sent_messages(self, kind: type[M]) -> list[M]:
+    def sent_messages[M](self, kind: type[M]) -> list[M]:
         """Empties the outbox and returns its messages of one type."""
         sent = [self.from_native(native) for _, native in self.outbox]
         self.outbox.clear()

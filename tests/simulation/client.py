@@ -5,16 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.errors import RequestError
 from tests.simulation.hosts import Host, Hosts
 from tests.simulation.loop import Life
 from tests.simulation.oracle import ObservedNode
 
-T = TypeVar("T")
-
-Answer = tuple[T, int]
+type Answer[T] = tuple[T, int]
 """(answer, number of the process that sent it)."""
 
 
@@ -26,7 +24,7 @@ class Unanswered(Exception):
     """There was no answer; the request may have been processed."""
 
 
-async def wait_for_answer(life: Life, task: asyncio.Task[T], timeout_s: float) -> None:
+async def wait_for_answer[T](life: Life, task: asyncio.Task[T], timeout_s: float) -> None:
     """Returns when a task of a process is done, when the process has ended, or after the timeout."""
     # Its later result does not matter.
     task.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -63,7 +61,7 @@ class Caller:
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(self.chance.uniform(0.2, 1.8) * seconds)
 
-    async def call(
+    async def call[T](
         self, start: Callable[[ObservedNode], Coroutine[Any, Any, T]], timeout_s: float
     ) -> Answer[T]:
         """Sends a request to a node. Raises Unreached, Unanswered or RequestError."""

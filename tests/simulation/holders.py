@@ -118,7 +118,7 @@ class Holder:
 
         try:
             renewals, _ = await self._caller.call(renew, 1.2)
-        except (Unreached, Unanswered, RequestError):
+        except Unreached, Unanswered, RequestError:
             # The node may continue until its deadline.
             record.touched_at = max(record.touched_at, self._caller.now() + 1.5)
             self._attachment = 0

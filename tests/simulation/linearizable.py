@@ -7,7 +7,6 @@ right.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from tests.linearizability.checker import check
 from tests.linearizability.history import Operation
@@ -30,8 +29,6 @@ from tests.simulation.history import Fate, History, ReadRecord, WriteRecord
 TIMEOUT_S = 10.0
 """Time limit of the search, for all registers and for all counters."""
 
-InputT = TypeVar("InputT")
-OutputT = TypeVar("OutputT")
 RegisterOperation = Operation[RegisterInput, Answer]
 CounterOperation = Operation[CounterInput, int]
 
@@ -117,7 +114,7 @@ def _of_write(number: int, write: WriteRecord) -> RegisterOperation:
     )
 
 
-def _operation(
+def _operation[InputT, OutputT](
     read: ReadRecord, key: bytes, input: InputT, output: OutputT
 ) -> Operation[InputT, OutputT]:
     return Operation(

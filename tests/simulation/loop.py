@@ -14,10 +14,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager
-from typing import Any, TypeVar, TypeVarTuple, Unpack
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Any, Unpack
 
 STEP_S = 1e-6
 """Duration of one callback, so that time advances even if nothing waits."""
@@ -70,7 +67,7 @@ class Life:
         """The time on the clock of this process."""
         return self._loop.now * self.rate + self.offset_s
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Runs a coroutine as part of this process."""
         return self._loop.create_task(work, context=self.context)
 
@@ -109,7 +106,7 @@ current_life = _LIFE.get
 """Returns the process that is running; None: the simulation itself."""
 
 
-class _Job(asyncio.Future[T]):
+class _Job[T](asyncio.Future[T]):
     """The result of a function on another thread."""
 
     life: Life | None
@@ -157,7 +154,7 @@ class SimLoop(asyncio.BaseEventLoop):
 
     # Callbacks.
 
-    def call_soon(
+    def call_soon[*Ts](
         self,
         callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
@@ -168,7 +165,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._callbacks.append((life, handle))
         return handle
 
-    def call_soon_threadsafe(
+    def call_soon_threadsafe[*Ts](
         self,
         callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
@@ -176,7 +173,7 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.Handle:
         return self.call_soon(callback, *args, context=context)
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[Unpack[Ts]], object],
@@ -185,7 +182,7 @@ class SimLoop(asyncio.BaseEventLoop):
     ) -> asyncio.TimerHandle:
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[Unpack[Ts]], object],
@@ -198,7 +195,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._schedule(due, life, handle)
         return handle
 
-    def after(
+    def after[*Ts](
         self,
         delay_s: float,
         life: Life | None,
@@ -280,7 +277,7 @@ class SimLoop(asyncio.BaseEventLoop):
 
     # Other threads.
 
-    def run_in_executor(
+    def run_in_executor[*Ts, T](
         self, executor: Executor | None, func: Callable[[Unpack[Ts]], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Runs a function after a delay, without a thread. Functions of one executor run in order."""
@@ -341,7 +338,7 @@ class SimLoop(asyncio.BaseEventLoop):
                 if not task.done() and isinstance(coroutine, Coroutine):
                     try:
                         coroutine.close()
-                    except* (RuntimeError, GeneratorExit):  # A TaskGroup wraps GeneratorExit.
+                    except* RuntimeError, GeneratorExit:  # A TaskGroup wraps GeneratorExit.
                         pass
         finally:
             asyncio._set_running_loop(previous)
@@ -361,7 +358,7 @@ def simulated() -> Iterator[SimLoop]:
         loop.close()
 
 
-def _fulfil(future: asyncio.Future[T], result: T) -> None:
+def _fulfil[T](future: asyncio.Future[T], result: T) -> None:
     if not future.done():
         future.set_result(result)
 

@@ -40,7 +40,7 @@ async def go_on_with(scenario: Scenario, sessions: list[int]) -> None:
         try:
             renewals, _ = await caller.call(renew, 1.2)
             assert not any(renewal.ttl_ms for renewal in renewals)
-        except (Unreached, Unanswered, RequestError):
+        except Unreached, Unanswered, RequestError:
             pass
         await caller.pause(0.1)
 

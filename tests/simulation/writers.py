@@ -179,7 +179,7 @@ class Writer:
 
         try:
             possible, _ = await self._caller.call(has_nonces, REQUEST_S)
-        except (Unanswered, Unreached):
+        except Unanswered, Unreached:
             return
         if possible and self._session:
             other = copy.copy(self)
@@ -219,10 +219,10 @@ class Writer:
             outcome, _ = await self._caller.call(
                 lambda node: propose(node, command), 1.2 * REQUEST_S
             )
-        except (Unanswered, OutcomeUnknown):
+        except Unanswered, OutcomeUnknown:
             record.fate = Fate.UNKNOWN
             return None
-        except (Unreached, RequestError):
+        except Unreached, RequestError:
             if first or record.fate is Fate.REFUSED:
                 record.fate = Fate.REFUSED
             return None
@@ -272,7 +272,7 @@ class Writer:
         begun_at = self._caller.now()
         try:
             (revision, result), run = await self._caller.call(read, 1.2 * REQUEST_S)
-        except (Unanswered, Unreached):
+        except Unanswered, Unreached:
             return None
         except RequestError as error:
             if error.status not in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):

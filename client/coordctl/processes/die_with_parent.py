@@ -36,7 +36,7 @@ def main(command: list[str], environment: dict[bytes, bytes] | None = None) -> i
     variables = os.environb if environment is None else environment
     try:
         os.execvpe(command[0], command, variables)
-    except (FileNotFoundError, ValueError):  # An empty name raises ValueError.
+    except FileNotFoundError, ValueError:  # An empty name raises ValueError.
         print(f"coordctl: {command[0]}: command not found", file=sys.stderr)
         return EXIT_NOT_FOUND
     except OSError as error:

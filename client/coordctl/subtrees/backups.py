@@ -68,7 +68,7 @@ def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: 
         _Loader(start, includes, spool).run(_frames(_slices(stream.read)))
     except InvalidDocument:
         raise
-    except (zstandard.ZstdError, msgspec.MsgspecError, struct.error, ValueError, RecursionError):
+    except zstandard.ZstdError, msgspec.MsgspecError, struct.error, ValueError, RecursionError:
         raise _damaged() from None
     checked.finish()
 

@@ -10,13 +10,15 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import BinaryIO, Protocol, Self
 
+from google.protobuf.message import Message
+
 from coordctl import output
 from coordctl.calls import ask
 from coordctl.options import warn
 from coordctl.permissions import layout_of
 from coordctl.subtrees import backups
 from coordinator_client import Client, errors
-from coordinator_client._model.calls import HISTORY, Method, Reply, Request, method_of
+from coordinator_client._model.calls import HISTORY, Method, method_of
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.configuration.text import InvalidDocument, encoding_of
@@ -85,7 +87,9 @@ class Cluster:
         self.revision = 0
         """The newest revision that any reply has reported."""
 
-    def ask(self, method: Method[Request, Reply], request: Request) -> Reply:
+    def ask[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply], request: Request
+    ) -> Reply:
         writes = isinstance(request, pb.WriteSubtreeRequest) and not request.dry_run
         reply = ask(self._client, method, request, safe=not writes)
         header = reply.header  # type: ignore[attr-defined]  # every reply has a header

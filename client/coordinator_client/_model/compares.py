@@ -12,7 +12,7 @@ the revisions and the session count as 0, and a condition on the value is not me
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import common_pb2, kv_pb2
@@ -21,7 +21,6 @@ from coordinator_common.printing import spell_key
 
 __all__ = ["Compare", "Key", "Prefix", "Span", "Target", "describe", "selector"]
 
-_T = TypeVar("_T")
 
 _OPERATORS = {
     "==": kv_pb2.Compare.EQUAL,
@@ -91,7 +90,7 @@ class Compare:
         return f"Compare({self.selector} {self.target} {self.operator} {self.operand!r})"
 
 
-class Target(Generic[_T]):
+class Target[T]:
     """A property of keys that can be compared; the operators return a Compare."""
 
     __hash__ = None  # type: ignore[assignment]  # `==` returns a Compare, so there is no hash
@@ -129,16 +128,16 @@ class Target(Generic[_T]):
     def __ne__(self, operand: object) -> Compare:  # type: ignore[override]  # builds a condition, not a bool
         return self._compare("!=", operand)
 
-    def __lt__(self, operand: _T) -> Compare:
+    def __lt__(self, operand: T) -> Compare:
         return self._compare("<", operand)
 
-    def __le__(self, operand: _T) -> Compare:
+    def __le__(self, operand: T) -> Compare:
         return self._compare("<=", operand)
 
-    def __gt__(self, operand: _T) -> Compare:
+    def __gt__(self, operand: T) -> Compare:
         return self._compare(">", operand)
 
-    def __ge__(self, operand: _T) -> Compare:
+    def __ge__(self, operand: T) -> Compare:
         return self._compare(">=", operand)
 
 

@@ -5,13 +5,10 @@ from __future__ import annotations
 import functools
 import operator
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
-
-Function = TypeVar("Function", bound=Callable[..., Any])
-Class = TypeVar("Class", bound=type[Any])
 
 
 class _Former:
@@ -26,7 +23,7 @@ Such a parameter is only in the signature so that type checkers accept the forme
 """
 
 
-def with_former_names(function: Function) -> Function:
+def with_former_names[Function: Callable[..., Any]](function: Function) -> Function:
     """Decorates a function that has pairs of parameters such as `ttl` and `ttl_s`.
 
     Whichever of the two names the caller uses, the function receives the value as `ttl_s`.
@@ -36,7 +33,7 @@ def with_former_names(function: Function) -> Function:
     return _renaming(function, {name: f"{name}_s" for name in names if f"{name}_s" in names})
 
 
-def with_unit_names(cls: Class) -> Class:
+def with_unit_names[Class: type[Any]](cls: Class) -> Class:
     """Decorates a dataclass, so that each field named in its `DURATIONS` can also be passed and read with `_s` added.
 
     The fields keep their names without the unit, because programs use those names with `dataclasses.replace` and
@@ -51,7 +48,7 @@ def with_unit_names(cls: Class) -> Class:
     return cls
 
 
-def _renaming(
+def _renaming[Function: Callable[..., Any]](
     function: Function, renamed: Mapping[str, str], *, allow_both: bool = False
 ) -> Function:
     """Wraps `function` so that arguments are renamed as in `renamed`.

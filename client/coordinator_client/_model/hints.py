@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from coordinator_common import lazy
 
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from coordinator_client._model import guesses
 else:
     guesses = lazy.Module("._model.guesses")
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class ForAttributes:
@@ -56,7 +54,7 @@ def add(
         guesses.explain_call(error, function, arguments, named)
 
 
-def for_calls(function: Function) -> Function:
+def for_calls[Function: Callable[..., Any]](function: Function) -> Function:
     """Decorates a function so that its errors pass through `add`, as those of the methods of `LoopBound` do."""
 
     @functools.wraps(function)

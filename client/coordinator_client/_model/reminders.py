@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from coordinator_common.logs import log as _log
 
@@ -46,9 +46,6 @@ class _Openable(Protocol):
     _reminder: Reminder | None
 
 
-Thing = TypeVar("Thing", bound=_Openable)
-
-
 class Reminders:
     """The warnings about the objects that one client has made, and that are not open yet.
 
@@ -58,7 +55,7 @@ class Reminders:
     def __init__(self) -> None:
         self._pending: dict[Reminder, str] = {}
 
-    def add(self, thing: Thing, call: str, effect: str) -> Thing:
+    def add[Thing: _Openable](self, thing: Thing, call: str, effect: str) -> Thing:
         """Attaches a reminder to `thing`, and returns `thing`.
 
         In the warning, `call` names the call that made the object, and `effect` is the consequence of not opening it.

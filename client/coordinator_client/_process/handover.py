@@ -22,15 +22,12 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from operator import methodcaller
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from coordinator_client._model import hints
 from coordinator_client._process import collector, forks, signals, uwsgi
 from coordinator_client.errors import NotUsableHere, OutcomeUnknown
 from coordinator_common import logs
-
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
 
 FINISH_S_MAX = 0.1
 """How long the main thread still waits for shielded work after an exception has interrupted its wait.
@@ -120,7 +117,7 @@ def _locked() -> threading.Lock:
     return lock
 
 
-class _Job(Generic[Result]):
+class _Job[Result]:
     """Work that is done only once, even if several threads try to run it."""
 
     def __init__(self, work: Callable[[], Result]) -> None:
@@ -192,7 +189,7 @@ class _Job(Generic[Result]):
 # --- for the main thread ----------------------------------------------------------------------------
 
 
-def shielded(work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+def shielded[**Arguments, Result](work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     """Decorates a function so that no signal handler can interrupt it.
 
     If the main thread calls the function, another thread runs it while the main thread waits.
@@ -311,7 +308,7 @@ def dismiss_helpers() -> None:
 # --- for finalizers ---------------------------------------------------------------------------------
 
 
-def public(method: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+def public[**Arguments, Result](method: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     """Wraps a public method of the blocking client, so that it first checks for a fork.
 
     If a finalizer calls the method, the wrapper runs it in another thread.

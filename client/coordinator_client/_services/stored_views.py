@@ -90,7 +90,7 @@ def path_of(path: str | os.PathLike[str]) -> Path:
             and found.parent.is_dir()
             and (found.is_file() or not found.exists())
         )
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InvalidArgument(f"keep_in is {validation.shown(path)}, not a path") from None
     if not fine:
         raise InvalidArgument(
@@ -126,7 +126,7 @@ def decode(service: str, content: bytes, prefixes: Sequence[str] = ()) -> Stored
     """
     try:
         fields: Any = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Unusable("it is damaged, or not a stored view") from None
     if not isinstance(fields, dict) or fields.get("format") != FORMAT:
         raise Unusable("it is not a stored view")
@@ -139,7 +139,7 @@ def decode(service: str, content: bytes, prefixes: Sequence[str] = ()) -> Stored
         revision = validation.whole(fields["revision"], "revision")
         kvs = tuple(_read_key(entry) for entry in fields["keys"])
         time_s = float(fields.get("time", 0))
-    except (InvalidArgument, AttributeError, KeyError, TypeError, ValueError):
+    except InvalidArgument, AttributeError, KeyError, TypeError, ValueError:
         raise Unusable("it is damaged") from None
     if not all(kv.key.startswith(starts) for kv in kvs):
         raise Unusable("it contains keys of another service")

@@ -33,7 +33,7 @@ def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
     try:
         with lazy.importing():
             from coordinator_client._transport import tls_probe
-    except (ImportError, OSError):
+    except ImportError, OSError:
         signals.pass_on()
         return ""
     return tls_probe.find_tls_fault(endpoint, tls)

@@ -194,7 +194,7 @@ class GrpcioStream:
                     break
                 await self._call.write(message)
             await self._call.done_writing()
-        except (grpc.aio.AioRpcError, grpc.aio.UsageError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, grpc.aio.UsageError, asyncio.InvalidStateError:
             self.writable = False  # The stream has ended, and `_read` gets the reason.
 
     def send(self, message: bytes) -> None:

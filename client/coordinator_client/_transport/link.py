@@ -9,10 +9,12 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
+
+from google.protobuf.message import Message
 
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._process.clock import now_s
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.choice import HTTP2, choose
@@ -40,11 +42,8 @@ STREAM_OUTGOING_MAX = 1024
 before it waits for an answer, so a node that lets this many pile up has a problem, and another node is tried.
 """
 
-TransportT = TypeVar("TransportT", bound=Transport)
-PipelineT = TypeVar("PipelineT", bound=BasePipeline[Any, Any])
 
-
-class BaseLink(Generic[TransportT, PipelineT]):
+class BaseLink[TransportT: Transport, PipelineT: BasePipeline[Any, Any]]:
     """The connection to one endpoint."""
 
     _make_lock: Callable[[], AbstractContextManager[object]]
@@ -164,7 +163,9 @@ class BaseLink(Generic[TransportT, PipelineT]):
             self._pipeline.retire()
             self._pipeline = None
 
-    def _opener(self, method: Method[Request, Reply]) -> Callable[[Receiver], ByteStream]:
+    def _opener[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply]
+    ) -> Callable[[Receiver], ByteStream]:
         metadata = calls.token_metadata(self._find_token())
         return lambda stream: self._transport.open(method.path, metadata, stream)
 
@@ -181,7 +182,7 @@ def not_coded(error: Exception) -> CallFailed:
     return CallFailed(Failure(Code.INTERNAL, text))
 
 
-class BaseStream(LastingReceiver, Generic[Request, Reply]):
+class BaseStream[Request: Message, Reply: Message](LastingReceiver):
     """A bidirectional stream. When the reader is slow, the sender has to wait, so that memory does not grow."""
 
     def __init__(

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
+from google.protobuf.message import Message
+
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client._transport.http2_async import Http2Transport
@@ -34,7 +36,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
             from coordinator_client._transport.grpcio_async import GrpcioTransport
         return GrpcioTransport(self.endpoint, secured)
 
-    async def call(
+    async def call[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -72,7 +74,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         await pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
         return pipeline.leader
 
-    async def _call_unary(
+    async def _call_unary[Request: Message, Reply: Message](
         self, method: Method[Request, Reply], request: Request, timeout_s: float, extra_s: float
     ) -> Reply:
         metadata = None if method.anonymous else calls.token_metadata(self._find_token())
@@ -86,7 +88,9 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         except Exception as error:
             raise not_coded(error) from error
 
-    def open_stream(self, method: Method[Request, Reply]) -> Stream[Request, Reply]:
+    def open_stream[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply]
+    ) -> Stream[Request, Reply]:
         """Opens a bidirectional stream. If that fails, `Stream.next` raises the error."""
         return Stream(self.endpoint, method, self._opener(method), self._judge)
 
@@ -96,7 +100,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         await self._transport.close()
 
 
-class Stream(BaseStream[Request, Reply]):
+class Stream[Request: Message, Reply: Message](BaseStream[Request, Reply]):
     """A bidirectional stream."""
 
     def __init__(

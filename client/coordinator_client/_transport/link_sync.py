@@ -7,8 +7,10 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
+from google.protobuf.message import Message
+
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._process import handover
 from coordinator_client._process.handover import shielded
 from coordinator_client._transport import pipelining
@@ -45,7 +47,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         return GrpcioTransport(self.endpoint, secured)
 
     @shielded
-    def call(
+    def call[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -95,7 +97,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
             pipeline.call(calls.TXN.kind, calls.LOCAL_PROBE, timeout_s)
         return pipeline.leader
 
-    def _call_unary(
+    def _call_unary[Request: Message, Reply: Message](
         self, method: Method[Request, Reply], request: Request, timeout_s: float, extra_s: float
     ) -> Reply:
         metadata = None if method.anonymous else calls.token_metadata(self._find_token())
@@ -110,7 +112,9 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
             raise not_coded(error) from error
 
     @shielded
-    def open_stream(self, method: Method[Request, Reply]) -> Stream[Request, Reply]:
+    def open_stream[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply]
+    ) -> Stream[Request, Reply]:
         """Opens a bidirectional stream. If that fails, `Stream.next` raises the error."""
         return Stream(self.endpoint, method, self._opener(method), self._judge)
 
@@ -124,7 +128,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
         self._transport.close()
 
 
-class Stream(BaseStream[Request, Reply]):
+class Stream[Request: Message, Reply: Message](BaseStream[Request, Reply]):
     """A bidirectional stream."""
 
     def __init__(

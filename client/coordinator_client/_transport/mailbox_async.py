@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from typing import TYPE_CHECKING, Generic, TypeVar
-
-Item = TypeVar("Item")
+from typing import TYPE_CHECKING
 
 
 class Mutex(contextlib.nullcontext[None]):
@@ -49,7 +47,7 @@ class Waiters:
                 timer.cancel()
 
 
-class Mailbox(Generic[Item]):
+class Mailbox[Item]:
     """An unbounded queue. `asyncio.Queue` with `asyncio.timeout` takes several times the CPU time and memory."""
 
     __slots__ = ("_items", "_waiters")

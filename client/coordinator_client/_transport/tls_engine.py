@@ -43,6 +43,6 @@ class TlsEngine:
         try:
             while piece := self._object.read(READ_SIZE_BYTES):
                 pieces.append(piece)
-        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+        except ssl.SSLWantReadError, ssl.SSLZeroReturnError:
             pass  # No more content has arrived. If TLS was closed, the socket will end, too.
         return b"".join(pieces)

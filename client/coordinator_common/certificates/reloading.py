@@ -162,6 +162,6 @@ def _stamp(file: File) -> _Stamp:
     """Returns a value that changes with a file's content, owner or permissions, or None if there is no file."""
     try:
         found = os.stat(file)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
     return found.st_mtime_ns, found.st_ctime_ns, found.st_ino, found.st_size

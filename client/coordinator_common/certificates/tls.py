@@ -189,7 +189,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
     else:
         try:
             trust(context, tls.ca_file)
-        except (ssl.SSLError, OSError):
+        except ssl.SSLError, OSError:
             raise InvalidArgument(
                 f"there is no certificate in PEM in {_name(tls.ca_file)}"
             ) from None
@@ -197,7 +197,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
         try:
             # Without a password argument, OpenSSL would ask for one on the terminal if the key is encrypted.
             context.load_cert_chain(tls.cert_file, tls.key_file, password="")
-        except (ssl.SSLError, OSError):
+        except ssl.SSLError, OSError:
             raise InvalidArgument(
                 f"{_name(tls.cert_file)} and {_name(tls.key_file)} are not a certificate and its key, "
                 "in PEM and without a password"
@@ -214,7 +214,7 @@ def _trust_public_authorities(context: ssl.SSLContext) -> None:
     )
     try:
         trust(context, chosen or included)
-    except (ssl.SSLError, OSError):
+    except ssl.SSLError, OSError:
         context.load_default_certs()
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from coordinator_common.configuration.documents import TEXT_FORMATS
 from coordinator_common.configuration.merged import Merged
@@ -38,7 +38,7 @@ from coordinator_common.configuration.tree import (
 )
 from coordinator_common.configuration.values import DEPTH_MAX, Leaf, is_empty
 
-Path: TypeAlias = tuple[Any, ...]
+type Path = tuple[Any, ...]
 """A location in the resulting document, as a sequence of field names, keys and list positions."""
 
 

@@ -6,7 +6,7 @@ import enum
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 NAMES_MAX = 4096
 """How many parsed names are cached. The cache pays off because property names rarely change."""
@@ -57,7 +57,7 @@ class Step(NamedTuple):
         return int(self.text) if _is_position(self.text) else None
 
 
-Steps: TypeAlias = tuple[Step, ...]
+type Steps = tuple[Step, ...]
 
 
 class Name(str):

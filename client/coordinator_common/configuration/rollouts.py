@@ -61,6 +61,6 @@ def read_next(content: bytes) -> NextVersion | None:
     """Decodes the value of a `+next` key. Returns None if it is not a valid next version."""
     try:
         found = msgspec.json.decode(content, type=NextVersion)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return found if 0 <= found.percent <= 100 else None

@@ -12,12 +12,12 @@ import json
 import re
 from collections.abc import Callable, Sequence
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any
 
 from coordinator_common.configuration.names import Step
 from coordinator_common.configuration.values import Leaf
 
-Reader: TypeAlias = Callable[[Leaf, str], Any]
+type Reader = Callable[[Leaf, str], Any]
 
 _BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(
     ("false", "no", "off", "0"), False
@@ -112,7 +112,7 @@ def split_list(text: str) -> list[Leaf]:
     if text.lstrip().startswith("["):
         try:
             found = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
         else:
             if not any(isinstance(each, list | dict) for each in found):

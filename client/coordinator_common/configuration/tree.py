@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Any, TypeAlias
+from typing import Any
 
 from coordinator_common.budget import spend
 from coordinator_common.configuration.names import Kind, Step, Steps, key_of, steps_of
@@ -23,12 +23,12 @@ class SourceProperty:
     """The position of its source; 0 has the highest precedence."""
 
 
-Cursor: TypeAlias = tuple[SourceProperty, int]
+type Cursor = tuple[SourceProperty, int]
 """A position in an entry's name while the tree is walked: the entry, and the number of levels (steps) consumed.
 
 Lists of cursors are in the order of precedence.
 """
-Tree: TypeAlias = "SourceProperty | list[Tree] | dict[str, Tree]"
+type Tree = SourceProperty | list[Tree] | dict[str, Tree]
 
 _POSITIONS = (Kind.INDEX, Kind.ITEM)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -13,8 +13,6 @@ from coordinator_common.configuration.binder import Binder, Bound, Path
 from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.shapes import FROM_TEXT, Shape, shape_of
 from coordinator_common.configuration.text import InvalidDocument
-
-SettingsT = TypeVar("SettingsT")
 
 LISTED_MAX = 10
 """The maximum number of properties or documents that one message lists."""
@@ -27,7 +25,7 @@ _ANY_KEY = object()
 
 
 @dataclass(frozen=True)
-class Binding(Generic[SettingsT]):
+class Binding[SettingsT]:
     """The settings of a program."""
 
     settings: SettingsT
@@ -37,7 +35,9 @@ class Binding(Generic[SettingsT]):
     """A hash of the values that the settings were made from."""
 
 
-def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Binding[SettingsT]:
+def bind[SettingsT](
+    merged: Merged, into: type[SettingsT], *, strict: bool = False
+) -> Binding[SettingsT]:
     """Converts the merged configuration to an instance of the type `into`.
 
     Raises InvalidDocument, which names the document, the property and the cause, but no value. With `strict`, a

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from coordinator_common.budget import OverBudget, is_limited, limited
 from coordinator_common.configuration.text import InvalidDocument
 
-Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
-Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
+type Value = str | int | float | bool | list[Value] | dict[str, Value] | None
+type Leaf = str | int | float | bool | list[Value] | dict[str, Value] | None
 """The value of a flat property: a scalar, an empty list or an empty mapping."""
-Properties: TypeAlias = Mapping[str, Leaf]
+type Properties = Mapping[str, Leaf]
 
 VALUES_MAX = 100_000
 """The maximum number of values in one configuration file. Values that YAML aliases repeat count each time."""

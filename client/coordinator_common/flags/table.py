@@ -12,7 +12,7 @@ saw it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coordinator_common.flags.definitions import ROOT, key_fault, same
 from coordinator_common.flags.evaluation import (
@@ -45,10 +45,7 @@ class Record(Protocol):
     def version(self) -> int: ...
 
 
-RecordT = TypeVar("RecordT", bound=Record)
-
-
-class FlagTable(Generic[RecordT]):
+class FlagTable[RecordT: Record]:
     """An in-memory table of compiled feature flags, indexed by name."""
 
     def __init__(self) -> None:

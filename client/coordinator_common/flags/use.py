@@ -17,7 +17,7 @@ def read_time(value: bytes) -> float | None:
     """Parses a stored timestamp into seconds since 1970. Returns None if it is invalid."""
     try:
         time_s = datetime.fromisoformat(value.decode("ascii")).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     # Refuse extreme times, which can't be formatted in every time zone.
     return time_s if 0 <= time_s < 1 << 37 else None

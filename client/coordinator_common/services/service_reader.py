@@ -38,7 +38,7 @@ def parse_object(value: bytes) -> dict[str, Any] | None:
     """Parses `value` as a JSON object, or returns None if that fails. It is a faster form of `json_object`."""
     try:
         parsed = msgspec.json.decode(value)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return json_object(value)
     return parsed if isinstance(parsed, dict) else None
 

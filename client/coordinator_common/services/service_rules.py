@@ -15,7 +15,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coordinator_common.validation import shown
 
@@ -84,10 +84,7 @@ class Rated(Protocol):
     def spare(self) -> bool: ...
 
 
-RatedT = TypeVar("RatedT", bound=Rated)
-
-
-def usable(instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
+def usable[RatedT: Rated](instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
     """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
 
     A spare instance lost its session together with most instances of its service, and the cluster keeps it for a while.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta, Raw, Struct
@@ -13,8 +13,6 @@ from msgspec import Meta, Raw, Struct
 from coordinator_common.subtrees.items import Details, Item
 
 SECOND_DOCUMENT = "a second document follows the first: import each from a file of its own"
-
-_EntryT = TypeVar("_EntryT")
 
 
 class _ConsulEntry(Struct, gc=False):
@@ -89,7 +87,9 @@ def of_etcd(text: str) -> Iterator[Item]:
         )
 
 
-def _decoded(entries: list[Raw], decode: Callable[[Raw], _EntryT], tool: str) -> Iterator[_EntryT]:
+def _decoded[EntryT](
+    entries: list[Raw], decode: Callable[[Raw], EntryT], tool: str
+) -> Iterator[EntryT]:
     for number, entry in enumerate(entries, 1):
         try:
             yield decode(entry)

@@ -362,7 +362,9 @@ class Index:
             self._evicted = max(self._evicted, self.absent.pop(next(iter(self.absent))))
 
 
-def _forget(groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance) -> None:
+def _forget[AnyStr: (bytes, str)](
+    groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance
+) -> None:
     """Removes the instance `old` from `groups[key]`. An empty `key` means that the instance is in no group."""
     if key:
         del groups[key][old.service, old.id]

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, groupby
 from operator import attrgetter
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
@@ -38,8 +38,6 @@ _OUT_OF_SERVICE = 3
 """The rank of all other statuses, such as `starting` and `draining`."""
 _RANK_STEP = 10**18
 """This is more than any revision, so one number in a page token can hold both a rank and a revision."""
-
-ItemT = TypeVar("ItemT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +161,7 @@ class Summary(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Page(Generic[ItemT]):
+class Page[ItemT]:
     """One page of a list, as the list was at one revision."""
 
     revision: int
@@ -224,7 +222,7 @@ async def display_names(catalog: Services, user: str, names: Iterable[str]) -> d
     return found
 
 
-async def list_instances(
+async def list_instances[ItemT](
     catalog: Services,
     node: Node,
     service: str,

@@ -21,7 +21,6 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import TypeVar
 
 from coordinator.catalog.instances import ROOT
 from coordinator.catalog.writing.held_instance import HeldInstance, Standing
@@ -31,8 +30,6 @@ from coordinator.node.interface import Node
 from coordinator.node.messages import NOT_ATTACHED, Renewal
 from coordinator.serving.feed import follow_prefix
 from coordinator.state.view import with_prefix
-
-KeyT = TypeVar("KeyT")
 
 PINGS_PER_TTL = 5
 PING_S_MAX = 2.0
@@ -373,7 +370,7 @@ async def _wake(holds: Iterable[Hold]) -> None:
             await asyncio.sleep(0)
 
 
-def _discard(sets: dict[KeyT, set[Hold]], key: KeyT, hold: Hold) -> None:
+def _discard[KeyT](sets: dict[KeyT, set[Hold]], key: KeyT, hold: Hold) -> None:
     sets[key].discard(hold)
     if not sets[key]:
         del sets[key]

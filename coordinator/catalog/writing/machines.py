@@ -79,7 +79,7 @@ def place_of(instance: Instance) -> tuple[str, str]:
     address, name = instance.address, instance.node
     try:
         host = _decode_host(instance.own) if instance.own else _ReportedMachine()
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         host = _ReportedMachine()
     if name == node_name(host.node_address or address):
         # `instance.node` is only a default name that was derived from an address, so it is not used. For a Consul

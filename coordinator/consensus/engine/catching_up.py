@@ -16,7 +16,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -26,8 +25,6 @@ from coordinator.consensus.engine.reads import Reads, Waiter
 from coordinator.consensus.folder import Storage, partner_of
 from coordinator.consensus.member_set import ConfigurationHistory
 from coordinator.consensus.recovery import Recovery
-
-Request = TypeVar("Request", PreVote, RequestVote)
 
 _log = logging.getLogger(__name__)
 
@@ -104,7 +101,9 @@ class CatchingUp:
         if not self.active:
             self.done.set()
 
-    def admit(self, candidate: int, request: Request) -> Request | None:
+    def admit[Request: (PreVote, RequestVote)](
+        self, candidate: int, request: Request
+    ) -> Request | None:
         """Returns the request to judge by the usual election rules, or None if the candidate must get no vote."""
         if not self.active:
             return request

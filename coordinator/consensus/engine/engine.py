@@ -7,7 +7,6 @@ import contextlib
 import logging
 import math
 from collections.abc import Callable, Collection
-from typing import TypeVar
 
 from coordinator.consensus.codec import Message, Payload
 from coordinator.consensus.disk import Disk
@@ -38,7 +37,6 @@ A fork means that the leader lacks entries that this member has committed.
 """
 
 _log = logging.getLogger(__name__)
-_T = TypeVar("_T")
 
 
 class Engine:
@@ -367,7 +365,7 @@ class Engine:
         await self._transport.stop()
 
 
-async def _within(timeout_s: float, waiter: asyncio.Future[_T], otherwise: _T) -> _T:
+async def _within[T](timeout_s: float, waiter: asyncio.Future[T], otherwise: T) -> T:
     """Returns the result of a future, or `otherwise` after the timeout."""
     try:
         async with asyncio.timeout(timeout_s):

@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from time import perf_counter
-from typing import ParamSpec, TypeVar
 
 from coordinator.consensus.engine.applier import Applier
 from coordinator.consensus.engine.core import Core
@@ -35,8 +34,6 @@ from coordinator.work.freed_memory import return_freed_memory
 
 _log = logging.getLogger(__name__)
 _FULL = (errno.ENOSPC, errno.EDQUOT)
-P = ParamSpec("P")
-T = TypeVar("T")
 ENTRIES_PER_STEP = 1_000
 """The largest number of entries that are freed in one turn of the event loop."""
 RETRY_S = 10.0
@@ -409,7 +406,9 @@ class LogCompaction:
         await self._on_thread(writer.cancel)
         return None
 
-    async def _on_thread(self, call: Callable[P, T], *arguments: P.args, **_: P.kwargs) -> T:
+    async def _on_thread[**P, T](
+        self, call: Callable[P, T], *arguments: P.args, **_: P.kwargs
+    ) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, call, *arguments)
 
     def _free_entries(self) -> None:

@@ -17,7 +17,6 @@ import itertools
 import secrets
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from coordinator.consensus.codec import (
     ConfirmingReadRequest,
@@ -39,7 +38,6 @@ _SWEEP_MIN = 64
 """The length that a list of waiting futures must exceed before its finished futures are removed."""
 
 Waiter = asyncio.Future[bool]
-_T = TypeVar("_T")
 
 
 @dataclass
@@ -65,23 +63,23 @@ class _LeaderRequest:
     reads: list[Waiter]
 
 
-class _Waiting(Generic[_T]):
+class _Waiting[T]:
     """Futures that wait for the next probe or request. Cancelled futures are removed whenever the list doubles."""
 
     def __init__(self) -> None:
-        self.futures: list[asyncio.Future[_T]] = []
+        self.futures: list[asyncio.Future[T]] = []
         self._sweep_above = _SWEEP_MIN
 
     def __len__(self) -> int:
         return len(self.futures)
 
-    def add(self, futures: Iterable[asyncio.Future[_T]]) -> None:
+    def add(self, futures: Iterable[asyncio.Future[T]]) -> None:
         self.futures += futures
         if len(self.futures) > self._sweep_above:
             self.futures = [future for future in self.futures if not future.done()]
             self._sweep_above = max(_SWEEP_MIN, 2 * len(self.futures))
 
-    def take(self) -> list[asyncio.Future[_T]]:
+    def take(self) -> list[asyncio.Future[T]]:
         """Removes all futures and returns those that are not done."""
         futures, self.futures = self.futures, []
         self._sweep_above = _SWEEP_MIN
@@ -272,6 +270,6 @@ class Reads:
             self._leader_request = None
 
 
-def _resolve(waiter: asyncio.Future[_T], result: _T) -> None:
+def _resolve[T](waiter: asyncio.Future[T], result: T) -> None:
     if not waiter.done():
         waiter.set_result(result)

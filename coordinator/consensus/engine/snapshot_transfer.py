@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 from coordinator.consensus.codec import Send, SnapshotAck, SnapshotChunk
 from coordinator.consensus.engine.core import Core
@@ -221,10 +220,6 @@ class _Receiving:
     """When the leader was last asked to send a missing chunk again."""
 
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
 class SnapshotReceiver:
     """The follower's side of a snapshot transfer. Chunks are written on another thread, in order."""
 
@@ -333,7 +328,7 @@ class SnapshotReceiver:
         if leader is not None and leader != self._core.this:
             self._acknowledge(leader, min(snapshot.index, self._core.commit_index))
 
-    async def _on_disk(self, call: Callable[[], T]) -> T:
+    async def _on_disk[T](self, call: Callable[[], T]) -> T:
         """Runs a call on the background thread, and waits for its end even if the calling task is cancelled.
 
         The call must not outlive `stop`, because another process may use the data folder afterwards.
@@ -361,7 +356,7 @@ class LowPriorityThread:
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(1, name, initializer=_stand_back)
 
-    async def run(self, call: Callable[P, T], *arguments: P.args, **_: P.kwargs) -> T:
+    async def run[**P, T](self, call: Callable[P, T], *arguments: P.args, **_: P.kwargs) -> T:
         """Returns the result of the call, or raises its exception."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, call, *arguments)
 

@@ -12,7 +12,7 @@ import errno
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NoReturn, TypeVar, TypeVarTuple
+from typing import NoReturn
 
 import structlog
 
@@ -34,8 +34,6 @@ PAUSE_S_MIN = 1.0
 PAUSE_S_MAX = 300.0
 """The retry delay doubles from `PAUSE_S_MIN` up to this limit or the backup interval, whichever is shorter."""
 
-ResultT = TypeVar("ResultT")
-ArgumentsT = TypeVarTuple("ArgumentsT")
 
 log = structlog.get_logger()
 
@@ -179,7 +177,7 @@ class Schedule:
         reserve_bytes = limits.disk_free_bytes_min + journal_bytes + size_bytes
         await self._on_thread(folder.begin, size_bytes, self._data_dir, reserve_bytes)
 
-    async def _on_thread(
+    async def _on_thread[*ArgumentsT, ResultT](
         self, call: Callable[[*ArgumentsT], ResultT], *arguments: *ArgumentsT
     ) -> ResultT:
         return await asyncio.get_running_loop().run_in_executor(self._thread, call, *arguments)

@@ -84,7 +84,7 @@ def load(file: Path) -> None:
         machine.restore(machine.prepare(store.slices(store.check(file.name))))
     except DamageError as error:
         raise Unloadable(str(error)) from None
-    except (OSError, MemoryError):
+    except OSError, MemoryError:
         raise
     except Exception as error:
         raise Unloadable(repr(error)) from None

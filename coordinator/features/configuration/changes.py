@@ -449,7 +449,7 @@ def read_faults(node: Node, application: str) -> list[Fault]:
     for kv in read_all(node, with_prefix(faults_of(application).encode())):
         try:
             found.append(msgspec.json.decode(kv.value, type=Fault))
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             continue
     return found
 

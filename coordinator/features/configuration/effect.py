@@ -18,7 +18,7 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Annotated, TypeVar
+from typing import Annotated
 from urllib.parse import unquote
 
 import msgspec
@@ -61,8 +61,6 @@ from coordinator_common.configuration.keys import (
 from coordinator_common.configuration.reports import UNRESOLVED, Report, version_of
 from coordinator_common.configuration.rollouts import NEXT, NextVersion, Program, read_next
 from coordinator_common.configuration.sources import Documents, Request
-
-RecordT = TypeVar("RecordT", Report, Fault)
 
 REFUSALS_MAX = 100
 PROFILES_SHOWN = 20
@@ -277,7 +275,7 @@ class _Survey:
                     await self._keys[name].read(self._node, name, self._revision)
         return {name: self._keys[name] for name in (SHARED, application)}
 
-    async def _records(
+    async def _records[RecordT: (Report, Fault)](
         self, root: str, below: Callable[[str], str], kind: type[RecordT]
     ) -> AsyncIterator[tuple[str, KeyValue, RecordT]]:
         """Yields each valid report or fault with its application and its key, reading them in pages."""
@@ -338,7 +336,7 @@ class _Survey:
         fault = self._earlier(fault_key, Fault)
         return fault is not None and not fault.error.startswith(UNRESOLVED)
 
-    def _earlier(self, key: bytes, kind: type[RecordT]) -> RecordT | None:
+    def _earlier[RecordT: (Report, Fault)](self, key: bytes, kind: type[RecordT]) -> RecordT | None:
         """Returns the report or fault that a key held when the change was made, if it held a valid one."""
         found = self._node.state.range(Range(Selector(key), self._revision))
         if not isinstance(found, RangeResult) or not found.kvs:
@@ -443,7 +441,7 @@ def _profiles_of(entries: jobs.Entries, request: Request) -> tuple[str, ...]:
     return Documents(entries, request).profiles(requested)
 
 
-def _decoded(kv: KeyValue, kind: type[RecordT]) -> RecordT | None:
+def _decoded[RecordT: (Report, Fault)](kv: KeyValue, kind: type[RecordT]) -> RecordT | None:
     # A fault has no size limit, because a refusal with a long reason must still count.
     value = kv.value[:REPORT_BYTES_MAX] if kind is Report else kv.value
     try:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 import msgspec
 
@@ -30,11 +29,10 @@ SIZE_BYTES_MAX = 32 * 1024 * 1024
 Entries = list[tuple[bytes, bytes]]
 """The `(key, value)` pairs in which configuration documents and single properties are stored."""
 
-Arguments = ParamSpec("Arguments")
-ResultT = TypeVar("ResultT")
 
-
-def job(function: Callable[Arguments, ResultT]) -> Callable[Arguments, ResultT]:
+def job[**Arguments, ResultT](
+    function: Callable[Arguments, ResultT],
+) -> Callable[Arguments, ResultT]:
     """Decorates a job: limits its work with `budgeted`, and turns errors in documents into RequestError."""
 
     @wraps(function)

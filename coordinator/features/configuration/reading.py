@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import too_large, too_many_bytes
@@ -20,8 +20,6 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.budget import OverBudget, limited
 from coordinator_common.configuration.keys import prefix_of
 from coordinator_common.configuration.sources import Request
-
-ResultT = TypeVar("ResultT")
 
 INLINE_STEPS_MAX = 6000
 """How much work a job may do on the event loop, in the steps that the document parsers count.
@@ -90,7 +88,7 @@ def check_size(kvs: Iterable[KeyValue]) -> None:
         raise too_many_bytes("the size of all documents", size_bytes, SIZE_BYTES_MAX)
 
 
-async def run(call: HttpCall, job: Callable[..., ResultT], *arguments: Any) -> ResultT:
+async def run[ResultT](call: HttpCall, job: Callable[..., ResultT], *arguments: Any) -> ResultT:
     """Runs a job from `jobs.py`, on the event loop if it is short and else in a worker. Raises RequestError."""
     await TimeSlicer(call.node.user).pause()
     with suppress(OverBudget), limited(INLINE_STEPS_MAX):

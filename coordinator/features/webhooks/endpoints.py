@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -22,8 +22,6 @@ from coordinator.http_framework.values import (
     bytes_of,
     text_of,
 )
-
-T = TypeVar("T")
 
 Url = Annotated[
     str,
@@ -302,7 +300,7 @@ def _delivery(sent: Sent) -> WebhookDelivery:
     )
 
 
-def _given(value: T | UnsetType) -> T | None:
+def _given[T](value: T | UnsetType) -> T | None:
     return None if isinstance(value, UnsetType) else value
 
 

@@ -19,7 +19,7 @@ from coordinator.catalog.reading.audience import Audience
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import Answer, Identity, Look, Queries, encoded
 from coordinator.gateways.consul.callers import Proxies, is_loopback
-from coordinator.gateways.consul.documents import DocumentT, decode
+from coordinator.gateways.consul.documents import decode
 from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import NO_HOLD, ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
@@ -167,7 +167,7 @@ class Call:
             413, f"Request body({size} bytes) too large, max size: {BODY_SIZE_BYTES_MAX} bytes"
         )
 
-    async def document(self, kind: type[DocumentT]) -> DocumentT:
+    async def document[DocumentT](self, kind: type[DocumentT]) -> DocumentT:
         """Returns the JSON in the body; see `documents.py`. Refuses anonymous clients before reading the body."""
         self.node.require_user()
         return decode(kind, await self.body())

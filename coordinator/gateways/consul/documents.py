@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import inspect
@@ -26,7 +26,6 @@ _ABSENT = {
 These fields are refused, because ignoring them would merge distinct objects, such as services in two namespaces.
 """
 
-DocumentT = TypeVar("DocumentT")
 _Fold = Callable[[Any], Any]
 
 
@@ -37,7 +36,7 @@ class Document(msgspec.Struct, kw_only=True):
     """
 
 
-def decode(kind: type[DocumentT], content: bytes) -> DocumentT:
+def decode[DocumentT](kind: type[DocumentT], content: bytes) -> DocumentT:
     """Returns the JSON in a request as a `Document`, or a list of them. Raises ConsulError."""
     if has_more_values(content, VALUES_MAX):
         raise ConsulError(400, f"Request decode failed: more than {VALUES_MAX} values")
@@ -51,7 +50,7 @@ def decode(kind: type[DocumentT], content: bytes) -> DocumentT:
         raise ConsulError(400, "Request decode failed: exceeded max depth") from None
 
 
-def convert(kind: type[DocumentT], value: object) -> DocumentT:
+def convert[DocumentT](kind: type[DocumentT], value: object) -> DocumentT:
     """Returns decoded JSON as a `Document`. Raises ValueError or msgspec.ValidationError."""
     folded = _folding(kind)(value)  # type: ignore[arg-type]  # types are hashable
     return msgspec.convert(folded, kind, dec_hook=_duration)

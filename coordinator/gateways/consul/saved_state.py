@@ -118,7 +118,7 @@ def _unpacked(archive: bytes, prefix: str) -> bytes:
             files = {each.name: file.read() for each in tar if (file := _opened(tar, each))}
         meta, sums = msgspec.json.decode(files["meta.json"], type=_Meta), files["SHA256SUMS"]
         content = files["state.bin"]
-    except (tarfile.TarError, zlib.error, EOFError, KeyError, ValueError, RecursionError):
+    except tarfile.TarError, zlib.error, EOFError, KeyError, ValueError, RecursionError:
         raise _invalid("it is no complete archive from `consul snapshot save`") from None
     if meta.version != FORMAT_VERSION:
         raise _invalid("it is Consul's own: restore it there, and run `coordinator import-consul`")

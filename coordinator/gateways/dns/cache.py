@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sized
-from typing import Generic, TypeVar
-
-V = TypeVar("V", bound=Sized)
 
 
-class RevisionCache(Generic[V]):
+class RevisionCache[V: Sized]:
     """Caches lists that are derived from services. A list is valid for one revision of its service.
 
     If all lists together have more than `items_max` items, the least recently used lists are evicted.

@@ -53,7 +53,7 @@ class Forwarder:
                 try:
                     async with asyncio.timeout(self._timeout_s):
                         answer = await ask(resolver, number + packet[2:], query)
-                except (OSError, EOFError, TimeoutError):
+                except OSError, EOFError, TimeoutError:
                     continue
                 return packet[:2] + answer[2:]
             return None

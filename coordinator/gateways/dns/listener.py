@@ -165,7 +165,7 @@ class Listener:
                     return
                 # Reading data that has already arrived does not wait, so yield explicitly to other tasks.
                 await current_scheduler().turn("", Kind.REQUESTS)
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             pass
         except Exception:
             log.exception("a DNS query could not be answered")

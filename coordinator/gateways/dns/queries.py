@@ -87,7 +87,7 @@ def read_query(packet: bytes, client: bytes = b"") -> Query:
         position += _PAIR.size
         query = Query(id, flags, labels, packet[QUESTION_AT:position], type, qclass, client=client)
         return _with_options(query, packet, position, answers + authorities, additionals)
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         raise error from None
 
 

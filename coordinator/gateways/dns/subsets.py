@@ -9,18 +9,15 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 from zlib import crc32
 
-ItemT = TypeVar("ItemT")
 
-
-def ring_of(items: Iterable[ItemT], name: Callable[[ItemT], bytes]) -> list[ItemT]:
+def ring_of[ItemT](items: Iterable[ItemT], name: Callable[[ItemT], bytes]) -> list[ItemT]:
     """Sorts items by the hash of their names, which is their position on the ring."""
     return sorted(items, key=lambda item: _place(name(item)))
 
 
-def for_client(
+def for_client[ItemT](
     ring: Sequence[ItemT], name: Callable[[ItemT], bytes], client: bytes, count: int
 ) -> list[ItemT]:
     """Returns up to `count` items that follow the hash of the client's address on the ring."""

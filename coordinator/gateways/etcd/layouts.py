@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,8 +25,6 @@ VERSION_LENGTH_MAX = 128
 KRATOS_WEIGHT_DEFAULT = 100
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-
-ValueT = TypeVar("ValueT")
 
 
 class _Address(NamedTuple):
@@ -112,7 +110,7 @@ def registration_of(layout: str, prefix: str, rest: str, value: bytes) -> Regist
     return LAYOUTS[layout](service, id, value)
 
 
-def _decode(value: bytes, kind: type[ValueT]) -> ValueT:
+def _decode[ValueT](value: bytes, kind: type[ValueT]) -> ValueT:
     try:
         return msgspec.json.decode(value, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:

@@ -72,7 +72,7 @@ def own_details(instance: Instance) -> Details | None:
         return None
     try:
         return _DECODER.decode(instance.own)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
 
 

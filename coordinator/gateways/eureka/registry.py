@@ -11,7 +11,7 @@ import zlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable
 from itertools import chain
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 from weakref import WeakValueDictionary
 
 from coordinator.access.user_catalog import UserCatalog
@@ -51,7 +51,6 @@ INLINE_SIZE_BYTES_MAX = 64 * 1024
 GZIP_LEVEL = 3
 _GZIP_WINDOW = 16 + zlib.MAX_WBITS
 
-ItemT = TypeVar("ItemT")
 Listed = dict[str, list[ListedInstance]]
 """Maps the name of each application to its instances."""
 
@@ -160,7 +159,7 @@ class Registry:
     def _drop_replies(self) -> None:
         self._replies, self._size_bytes = {}, 0
 
-    async def _paced(self, items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
+    async def _paced[ItemT](self, items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
         """Yields items, and lets other tasks run in between."""
         for item in items:
             if self._slicer.due:

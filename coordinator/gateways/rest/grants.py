@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -20,8 +20,6 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import held_purposes
 from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
-
-ItemT = TypeVar("ItemT")
 
 LAYOUT_TIMEOUT_S = 1.0
 
@@ -181,7 +179,7 @@ async def _layout(call: HttpCall) -> Layout:
     return {name: each[name] for each in reports for name in LAYOUT if name in each}
 
 
-async def _found(steps: Iterable[ItemT | None], slicer: TimeSlicer) -> list[ItemT]:
+async def _found[ItemT](steps: Iterable[ItemT | None], slicer: TimeSlicer) -> list[ItemT]:
     found = []
     for step in steps:
         if step is not None:

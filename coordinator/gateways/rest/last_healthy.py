@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Container, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from coordinator.catalog.encoding import check_service_field, definition_key, state_key
 from coordinator.catalog.instances import Instance, portable_id
@@ -16,8 +16,6 @@ from coordinator.http_framework.conditions import Conditions, etag_of
 from coordinator.http_framework.many_keys import nothing_new
 from coordinator.state.commands import Compare, Selector, unchanged
 from coordinator.work.steps import TimeSlicer
-
-T = TypeVar("T")
 
 
 async def _other_healthy(
@@ -90,7 +88,7 @@ async def _conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compar
     return tuple(compares)
 
 
-async def write_if_match(
+async def write_if_match[T](
     call: HttpCall, service: str, id: str, write: Callable[[tuple[Compare, ...]], Awaitable[T]]
 ) -> T:
     """Calls `write` with the comparisons that enforce `If-Match` for an instance. Raises RequestError.

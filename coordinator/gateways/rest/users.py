@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -39,8 +39,6 @@ BATCH = 1_000
 PARTS_SHOWN = 1_000
 """The maximum number of permissions that are shown for a role, and of API tokens for a user."""
 
-RecordT = TypeVar("RecordT", model.User, model.Role)
-ItemT = TypeVar("ItemT")
 ApiTokenId = Annotated[str, Meta(description="The token's id, which is not secret.")]
 TokenPurpose = Annotated[str, Meta(description="What the token is used for.")]
 
@@ -218,7 +216,7 @@ def _caller(call: HttpCall) -> model.User:
     return user
 
 
-async def _page(
+async def _page[RecordT: (model.User, model.Role), ItemT](
     call: HttpCall,
     query: AccountsQuery,
     above: Callable[[str], Iterable[RecordT]],

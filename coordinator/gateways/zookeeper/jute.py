@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from coordinator.gateways.zookeeper.protocol import FrameTooLarge, ProtocolError
 
@@ -13,7 +12,6 @@ NULL = INT.pack(-1)
 ITEMS_MAX = 50_000
 """The maximum total number of items in all lists of one message."""
 
-ItemT = TypeVar("ItemT")
 
 _pack_int, _unpack_int = INT.pack, INT.unpack_from
 
@@ -111,7 +109,7 @@ class Reader:
         size = self.int32()
         return b"" if size == -1 else self._take(size)
 
-    def vector(self, item: Callable[[Reader], ItemT]) -> tuple[ItemT, ...]:
+    def vector[ItemT](self, item: Callable[[Reader], ItemT]) -> tuple[ItemT, ...]:
         """Reads a list; null is read as empty."""
         self.count(count := self.length())
         return tuple([item(self) for _ in range(count)])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from coordinator.errors import RequestError
 from coordinator.gateways.zookeeper import jute, membership, replies
@@ -33,7 +33,6 @@ The task uses the state as it was when the handler was called.
 """
 Handler = Callable[[Client, Any], Body]
 """A function that returns the body of the reply to a request. It raises Refusal and RequestError."""
-FoundT = TypeVar("FoundT")
 
 _stat = replies.STAT.pack
 
@@ -129,7 +128,7 @@ async def _list_in_steps(names: Iterator[bytes], end: bytes, user: str) -> bytes
     return b"".join([jute.INT.pack(count), *parts, end])
 
 
-def _unless_error(found: FoundT | ZnodeError) -> FoundT:
+def _unless_error[FoundT](found: FoundT | ZnodeError) -> FoundT:
     if isinstance(found, ZnodeError):
         raise Refusal(found)
     return found

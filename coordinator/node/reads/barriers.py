@@ -10,7 +10,7 @@ import contextlib
 import math
 from collections.abc import Callable
 from time import perf_counter
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,8 +26,6 @@ ATTEMPT_S = 1.0
 """How long one attempt to confirm reads may take, before the leader is looked up again."""
 PAUSE_S = 0.1
 """The longest pause before the next attempt."""
-
-ValueT = TypeVar("ValueT")
 
 
 class _Read(msgspec.Struct):
@@ -60,7 +58,7 @@ class Barriers:
         self._stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def wait(
+    def wait[ValueT](
         self,
         value: ValueT,
         deadline: float,

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from intervaltree import Interval, IntervalTree
 
 from coordinator.state.commands import Selector
 from coordinator.state.view import with_prefix
-
-Item = TypeVar("Item")
 
 _Point = tuple[int, bytes]
 _END: _Point = (1, b"")
@@ -21,7 +17,7 @@ def is_prefix(selector: Selector) -> bool:
     return selector.key != b"" and selector == with_prefix(selector.key)
 
 
-class SelectorIndex(Generic[Item]):
+class SelectorIndex[Item]:
     """An index of items by their selector, which is a single key, a prefix or a range of keys.
 
     Items for single keys and for prefixes are kept in dicts, in which `find` looks up the key and its prefixes. Items
@@ -95,7 +91,7 @@ def _interval(selector: Selector, item: object) -> Interval | None:
     return Interval(begin, end, item) if begin < end else None
 
 
-def _remove(table: dict[bytes, dict[Item, None]], key: bytes, item: Item) -> bool:
+def _remove[Item](table: dict[bytes, dict[Item, None]], key: bytes, item: Item) -> bool:
     """Removes an item; returns whether it was the last one of this key."""
     del table[key][item]
     if table[key]:

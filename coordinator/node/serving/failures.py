@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.state.results import Code, Failure
-
-T = TypeVar("T")
 
 _STATUS = {
     Code.COMPACTED: (Status.OUT_OF_RANGE, "compacted_revision"),
@@ -57,7 +53,7 @@ def error_of(failure: Failure) -> RequestError:
     return RequestError(status, failure.code.name, failure.message, details)
 
 
-def unwrap(result: T | Failure) -> T:
+def unwrap[T](result: T | Failure) -> T:
     """Returns a result of the state machine. Raises RequestError if the result is a failure."""
     if isinstance(result, Failure):
         raise error_of(result)

@@ -107,7 +107,7 @@ class SessionManager:
                 partial(self.stale_wait_s, *ids) if waits_while_stale else None
             ):
                 renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
-        except (asyncio.CancelledError, NotCurrent):
+        except asyncio.CancelledError, NotCurrent:
             # A live client may have left this member because there was no leader. So its stream must not be reported to
             # the next leader as broken.
             self._attachments.forget(ids)

@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from heapq import heappop, heappush
 from itertools import count, islice
-from typing import TypeVar
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.limit_log import report_sweep
@@ -42,7 +41,6 @@ PAGE_KEYS = 1000
 """The number of keys that are checked for expired versions in each period."""
 
 Record = OldVersion | Gap
-RecordT = TypeVar("RecordT", bound=Record)
 
 
 class Retention:
@@ -144,7 +142,9 @@ def _records_of(archive: Archive, group: bytes) -> Iterator[Record]:
         yield gap
 
 
-def _from_the_largest(sources: Iterator[tuple[int, Iterator[RecordT]]]) -> Iterator[RecordT]:
+def _from_the_largest[RecordT: Record](
+    sources: Iterator[tuple[int, Iterator[RecordT]]],
+) -> Iterator[RecordT]:
     """Yields records, always from the source that has the most bytes left.
 
     `sources` yields pairs of a source's size and its records, the largest source first.

@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 from coordinator.errors import CoordinatorError
 from coordinator.tools.cluster_identity import Identity
@@ -24,7 +24,6 @@ CALLS_MAX = 8
 MALFORMED = (KeyError, TypeError, AttributeError, ValueError)
 """The exceptions that parsing a malformed response can raise."""
 
-Item = TypeVar("Item")
 Say = Callable[[str], None]
 
 
@@ -132,7 +131,7 @@ def why_unreadable(error: Exception) -> str:
     return str(error) if isinstance(error, CoordinatorError) else f"it is malformed: {error!r}"
 
 
-async def for_each(items: Iterable[Item], call: Callable[[Item], Awaitable[None]]) -> None:
+async def for_each[Item](items: Iterable[Item], call: Callable[[Item], Awaitable[None]]) -> None:
     """Makes a call for each item, several at a time. The first error cancels the other calls, and is raised."""
     left = iter(items)
 

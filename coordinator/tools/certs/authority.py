@@ -170,7 +170,7 @@ class Authority:
         try:
             found = x509.load_pem_x509_certificate(certificate)
             found.verify_directly_issued_by(self.certificate)
-        except (ValueError, TypeError, x509.InvalidVersion):
+        except ValueError, TypeError, x509.InvalidVersion:
             raise ConfigError("it is not a certificate in PEM that this authority signed") from None
         except InvalidSignature:
             raise ConfigError("another authority signed it") from None

@@ -168,7 +168,7 @@ class Replacement:
 def _certificates(file: Path) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(read_file(file))
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ConfigError(f"{file} is not a certificate in PEM") from None
 
 
@@ -182,7 +182,7 @@ def _lists_of(issuers: Sequence[x509.Certificate], file: Path) -> bytes:
     try:
         found = LIST.findall(read_file(file))
         return b"".join(each for each in found if x509.load_pem_x509_crl(each).issuer in names)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ConfigError(f"can't read the revocation lists in {file}") from None
 
 

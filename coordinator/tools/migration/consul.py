@@ -71,7 +71,7 @@ class Consuls:
                 omissions += omissions_of(
                     api, self._prefix, services=self._services, vouched=self._vouched
                 )
-        except (KeyError, TypeError, AttributeError):
+        except KeyError, TypeError, AttributeError:
             raise StoreError(
                 "an answer is not one of Consul's API: check --from and --to"
             ) from None

@@ -94,7 +94,7 @@ class Api:
         for endpoint in self._endpoints:
             try:
                 self._check(endpoint)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 self._try_last(endpoint)
         if not any(map(any, self._identities.values())):
             self._diagnose()

@@ -68,7 +68,7 @@ class Servers(NamedTuple):
                     if any(answer[12:16]):
                         raise login_refused(self.name, self.auth)
                 return reply
-        except (OSError, struct.error):
+        except OSError, struct.error:
             return None
 
     def _open(self, diagnose: Callable[[], None] | None = None) -> tuple[str, Connect]:

@@ -8,7 +8,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES
 from coordinator.tools.migration.report import Report
@@ -38,7 +37,6 @@ DIFFERENCES_MAX = 50
 """The maximum number of differences that are printed. Further differences are only counted."""
 SPARED_MAX = 5
 """How many items the final report names that were kept in the target because another client wrote them."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -153,7 +151,7 @@ class Transfer:
             summary += f", followed {self._followed} {unit}"
         return self._with_retries(lambda again: self._compare(summary, notes, again))
 
-    def _with_retries(self, attempt: Callable[[bool], T]) -> T:
+    def _with_retries[T](self, attempt: Callable[[bool], T]) -> T:
         """Calls `attempt`, and retries if it raises Interrupted. The argument of `attempt` is True on a retry."""
         for number in range(ATTEMPTS_MAX - 1):
             try:

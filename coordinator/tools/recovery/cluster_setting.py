@@ -54,7 +54,7 @@ def member_data(data_dir: Path) -> MemberData | None:
         if (identity := read_identity(data_dir)) is None:
             return None
         return MemberData(ReadOnlyDisk(LocalDisk(data_dir)), identity)
-    except (ConfigError, FatalError, OSError):
+    except ConfigError, FatalError, OSError:
         return None
 
 

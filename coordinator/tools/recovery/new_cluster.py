@@ -177,7 +177,7 @@ def cluster_key_in(data_dir: Path) -> int | None:
     """Returns the cluster key of a data folder, or None if no node has initialised it or it can't be read."""
     try:
         identity = read_identity(data_dir)
-    except (ConfigError, DamageError):
+    except ConfigError, DamageError:
         return None
     return None if identity is None else identity.cluster_key
 

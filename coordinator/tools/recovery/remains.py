@@ -47,7 +47,7 @@ class FoundSnapshot:
         """The header of the snapshot's state, which usually survives damage, or None if it is unreadable."""
         try:
             return split_head(iter(self.store.unchecked_slices(self.path.name)))[0]
-        except (DamageError, ValueError, RecursionError):
+        except DamageError, ValueError, RecursionError:
             return None
 
 

@@ -136,5 +136,5 @@ def snapshot_revision_in(data_dir: Path) -> int:
         store = SnapshotStore(ReadOnlyDisk(LocalDisk(data_dir)))
         newest = store.newest()
         return 0 if newest is None else split_head(iter(store.slices(newest)))[0].revision
-    except (OSError, ValueError, DamageError):
+    except OSError, ValueError, DamageError:
         return 0

@@ -198,7 +198,7 @@ def _lists(content: bytes) -> dict[bytes, x509.CertificateRevocationList]:
 def _certificates(content: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(content)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return []
 
 

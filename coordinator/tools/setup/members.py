@@ -200,7 +200,7 @@ class Members:
         try:
             with self._channel(address) as channel:
                 return getattr(cluster_pb2_grpc.ClusterStub(channel), method)(request, ASK_S)
-        except (grpc.RpcError, InvalidArgument, OSError, ValueError):
+        except grpc.RpcError, InvalidArgument, OSError, ValueError:
             return None
 
     def _channel(self, address: str) -> grpc.Channel:

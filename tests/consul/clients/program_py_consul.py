@@ -17,7 +17,7 @@ def retried(call, *arguments, **options):
     while True:
         try:
             return call(*arguments, **options)
-        except (consul.ConsulException, requests.RequestException):
+        except consul.ConsulException, requests.RequestException:
             time.sleep(0.1)
 
 

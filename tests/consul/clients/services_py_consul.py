@@ -24,6 +24,6 @@ while reader.is_alive():
         index, found = client.health.service("order_service", passing=True)
         client.health.service("order_service", index=index, wait="100ms")
         print(len(found), flush=True)
-    except (consul.ConsulException, requests.RequestException):
+    except consul.ConsulException, requests.RequestException:
         time.sleep(0.1)
 assert consul.Consul(host, int(port)).agent.service.deregister("h:1")

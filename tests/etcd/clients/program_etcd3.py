@@ -55,7 +55,7 @@ for number in range(20):
         try:
             client.put(f"/k/w{number:02}", str(number))
             break
-        except (etcd3.exceptions.ConnectionFailedError, etcd3.exceptions.ConnectionTimeoutError):
+        except etcd3.exceptions.ConnectionFailedError, etcd3.exceptions.ConnectionTimeoutError:
             time.sleep(0.1)
 complete.wait(20)
 cancel()

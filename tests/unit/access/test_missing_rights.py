@@ -161,7 +161,7 @@ class Applications(Teams):
             if "envoy" not in name:
                 await call.done_writing()
             return True, str(method.response.FromString(await call.read()))
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             return False, f"{await call.code()} {await call.details()}"
         finally:
             call.cancel()

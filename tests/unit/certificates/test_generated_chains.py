@@ -69,7 +69,7 @@ def loaded(certificate):
 def really_signed(certificate, issuer):
     try:
         loaded(certificate).verify_directly_issued_by(loaded(issuer))
-    except (ValueError, InvalidSignature):
+    except ValueError, InvalidSignature:
         return False
     return True
 

@@ -65,7 +65,7 @@ def state_of(pid: str) -> str:
         return subprocess.getoutput(f"ps -o state= -p {pid}").strip()[:1]
     try:
         return Path("/proc", pid, "stat").read_text().rpartition(") ")[2][:1]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from google.protobuf.message import Message
+
 from coordinator_client import aio
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client.pb import kv_pb2
 
@@ -20,7 +22,7 @@ class Loss:
         self._attempt = client._connection.attempt
         client._connection.attempt = self.attempt  # type: ignore[method-assign]  # intercepts calls
 
-    async def attempt(
+    async def attempt[Request: Message, Reply: Message](
         self,
         endpoint: str,
         method: Method[Request, Reply],
@@ -55,7 +57,7 @@ class Overtaken:
         self._attempt = client._connection.attempt
         client._connection.attempt = self.attempt  # type: ignore[method-assign]  # intercepts calls
 
-    async def attempt(
+    async def attempt[Request: Message, Reply: Message](
         self,
         endpoint: str,
         method: Method[Request, Reply],

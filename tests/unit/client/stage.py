@@ -10,7 +10,7 @@ import asyncio
 import json
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from unittest.mock import Mock
 
 from coordinator.access.control import AccessControl
@@ -25,8 +25,6 @@ from tests.support.bus import Bus
 from tests.support.hosts import GrpcServer, grpc_server
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
-
-T = TypeVar("T")
 
 TTL_S = 6
 """The session TTL for blocking clients, which use the real clock. It outlasts a 4 s stall of the process."""
@@ -138,7 +136,7 @@ class StageThread:
         self._thread = threading.Thread(target=self._loop.run_forever, name="stage", daemon=True)
         self.stage: Stage
 
-    def run(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs a coroutine in the thread of the stage, and returns its result."""
         return asyncio.run_coroutine_threadsafe(make(), self._loop).result(30)
 

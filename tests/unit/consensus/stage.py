@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from coordinator.consensus.codec import (
     Append,
@@ -28,7 +27,6 @@ from tests.support.waiting import idle
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.toy import ToyApplication
 
-M = TypeVar("M")
 CLUSTER_KEY = 0xC0FFEE
 
 
@@ -176,7 +174,7 @@ class Stage:
                 self.engine.replica.scheduler.request_pass()
                 await idle(0.001)
 
-    def take(self, kind: type[M], member: int | None = None) -> list[M]:
+    def take[M](self, kind: type[M], member: int | None = None) -> list[M]:
         """Removes and returns the sent messages of one type, to one member or to all."""
         taken: list[M] = [
             message
@@ -221,7 +219,7 @@ class Stage:
         await self.until(lambda: not self.disk.holding and bool(self.kept(RequestVote)))
         return self.engine.status.term
 
-    def kept(self, kind: type[M]) -> list[M]:
+    def kept[M](self, kind: type[M]) -> list[M]:
         """Returns the sent messages of one type without removing them."""
         return [message for _, message in self.transport.sent if isinstance(message, kind)]
 

@@ -89,7 +89,7 @@ def test_a_member_set_is_decoded_as_it_was_encoded() -> None:
 def test_bytes_that_are_no_member_set_are_refused(content: bytes) -> None:
     try:
         found = decode_member_set(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     assert found.voters
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import TypeVar
 
 from coordinator_client import errors
 from coordinator_client._async.core.deadline import Deadline
@@ -22,7 +21,6 @@ from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_common.logs import log as _log
 
-Result = TypeVar("Result")
 Step = Callable[[], Awaitable[object]]
 
 AGAIN = object()
@@ -75,7 +73,9 @@ class Cleanup:
         A single worker retries all of them, so that an outage does not start a thread for each step.
         """
 
-    async def run(self, work: Callable[[], Awaitable[Result]], rest: Step | None = None) -> Result:
+    async def run[Result](
+        self, work: Callable[[], Awaitable[Result]], rest: Step | None = None
+    ) -> Result:
         """Calls `work` and returns its result.
 
         If `work` is interrupted or fails with a temporary error, the exception is raised, and `rest` runs in the

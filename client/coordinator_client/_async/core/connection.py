@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable, Sequence
-from typing import ParamSpec
 
 from google.protobuf.message import Message
 
@@ -29,7 +28,7 @@ from coordinator_client._async.core.watch_stream import (
 )
 from coordinator_client._async.core.watchdog import Watchdog
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks, isolation
 from coordinator_client._process.clock import Liveness
@@ -73,8 +72,6 @@ from coordinator_common.sizes import over_limit
 from coordinator_common.tls_settings import Tls, ignored_variables
 from coordinator_common.unreached import Obstacle
 
-Arguments = ParamSpec("Arguments")
-
 FIND_LEADER_TIMEOUT_S = 0.5
 """How long the client waits for a node to say which node is the leader."""
 FIND_CLUSTER_TIMEOUT_S = 1.0
@@ -96,7 +93,7 @@ stream that carries the unary calls of a link.
 """
 
 
-def _unless_gone(method: Callable[Arguments, None]) -> Callable[Arguments, None]:
+def _unless_gone[**Arguments](method: Callable[Arguments, None]) -> Callable[Arguments, None]:
     """Returns a function that calls a method, and does nothing once the method's object has been garbage-collected.
 
     The function holds only a weak reference, because a program may drop a client without closing it.
@@ -537,7 +534,7 @@ class Connection:
                 return io.CANCELED
         return failure
 
-    async def _call_as_user(
+    async def _call_as_user[Request: Message, Reply: Message](
         self,
         endpoint: str,
         method: Method[Request, Reply],
@@ -566,7 +563,7 @@ class Connection:
                     raise
             repeated = True
 
-    async def call(
+    async def call[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -583,7 +580,7 @@ class Connection:
         reply, _ = await self.timed_call(method, request, safe=safe, timeout_s=timeout_s)
         return reply
 
-    async def timed_call(
+    async def timed_call[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -682,7 +679,7 @@ class Connection:
         reason = "" if in_doubt else TLS_MISMATCH
         return Failure(Code.UNAVAILABLE, found + self._tls_hint, reason, {"applied": "no"})
 
-    async def attempt(
+    async def attempt[Request: Message, Reply: Message](
         self,
         endpoint: str,
         method: Method[Request, Reply],
@@ -740,7 +737,7 @@ class Connection:
             )
         return calls.parse_endpoint(address)
 
-    async def call_endpoint(
+    async def call_endpoint[Request: Message, Reply: Message](
         self,
         endpoint: str,
         method: Method[Request, Reply],
@@ -769,7 +766,9 @@ class Connection:
             self._token_renewal.add(stream, token, self._link)
         return stream
 
-    def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
+    def open_stream[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply]
+    ) -> io.Stream[Request, Reply]:
         """Opens a stream on the endpoint in use."""
         return self._stream_link().open_stream(method)
 

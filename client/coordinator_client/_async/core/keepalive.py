@@ -20,13 +20,15 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
+from google.protobuf.message import Message
+
 from coordinator_client import errors
 from coordinator_client._async.core.cluster_identity import ClusterIdentity
 from coordinator_client._async.core.deadline import Deadline
 from coordinator_client._async.core.keepalive_search import IN_TURN_MAX, NodeSearch, Probed
 from coordinator_client._async.core.login import Login
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
 from coordinator_client._process import clock
 from coordinator_client._transport import io_async as io
@@ -86,7 +88,9 @@ class Nodes(Probed, Protocol):
     def stream_endpoint(self) -> str:
         """The endpoint on which new streams are opened."""
 
-    def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
+    def open_stream[Request: Message, Reply: Message](
+        self, method: Method[Request, Reply]
+    ) -> io.Stream[Request, Reply]:
         """Opens a stream to the node in use."""
 
     async def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:

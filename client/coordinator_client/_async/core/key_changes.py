@@ -34,7 +34,7 @@ async def await_change(
         return False
     except errors.DeadlineExceeded:
         return False
-    except (errors.Compacted, errors.ClusterMismatch):
+    except errors.Compacted, errors.ClusterMismatch:
         return True
     finally:
         await watch.close()

@@ -109,7 +109,7 @@ class KeySpace(io.LoopBound):
         for _ in builtins.range(READ_ATTEMPTS_MAX - 1):
             try:
                 return await self._read_pages(request, timeout_s)
-            except (errors.Compacted, errors.ClusterMismatch):
+            except errors.Compacted, errors.ClusterMismatch:
                 # Unless the program chose the revision, all pages can be read again at a newer one.
                 if revision:
                     raise
@@ -183,7 +183,7 @@ class KeySpace(io.LoopBound):
             columns=True,
         )
 
-        async def items() -> AsyncGenerator[model.KeyValue, None]:
+        async def items() -> AsyncGenerator[model.KeyValue]:
             cluster_id = 0
             while True:
                 page = await self._page(request, cluster_id=cluster_id)

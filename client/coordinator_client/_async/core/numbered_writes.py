@@ -14,6 +14,7 @@ import time
 from collections import deque
 
 import msgspec
+from google.protobuf.message import Message
 
 from coordinator_client import errors
 from coordinator_client._async.core.connection import Connection
@@ -22,7 +23,7 @@ from coordinator_client._async.core.session import SESSION_UNKNOWN, Session
 from coordinator_client._async.core.single_flight import SingleFlight
 from coordinator_client._async.core.writes import Writes, needs_session
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._process import clock, forks
 from coordinator_client._transport import failures, ttl_errors
 from coordinator_client._transport import io_async as io
@@ -216,7 +217,7 @@ class NumberedWrites(Writes):
         self._waiting = deque()
         self._main_thread_writes = False
 
-    async def call(
+    async def call[Request: Message, Reply: Message](
         self, method: Method[Request, Reply], request: Request, timeout_s: float | None = None
     ) -> Reply:
         connection = self._connection
@@ -294,7 +295,7 @@ class NumberedWrites(Writes):
 
     # --- one write ------------------------------------------------------------------------------
 
-    async def _send(
+    async def _send[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -422,7 +423,9 @@ class NumberedWrites(Writes):
         # contains none of its writes.
         return _Cluster.SAME if session.expired else _Cluster.SUCCESSOR
 
-    def _mark(self, request: Request, numbering: _Numbering, number: int, nonce: int) -> None:
+    def _mark[Request: Message](
+        self, request: Request, numbering: _Numbering, number: int, nonce: int
+    ) -> None:
         """Puts the write's number into the request, and tells the cluster which results it may forget."""
         mark: common_pb2.RequestId = request.request  # type: ignore[attr-defined]  # every write has the field
         mark.session = numbering.session_id

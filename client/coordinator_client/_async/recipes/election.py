@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Self, TypeVar
+from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.core import callbacks
@@ -20,8 +20,6 @@ from coordinator_client._recipes.leaders import Leader, LeaderTable, leader_of
 from coordinator_client._transport.failures import Backoff
 from coordinator_common import validation
 from coordinator_common.logs import log as _log
-
-Result = TypeVar("Result")
 
 OUTAGE = (
     errors.SessionLost,
@@ -75,7 +73,7 @@ class Election(BaseLock):
     is set and the next candidate leads. Most programs only need `run`, which campaigns again after such a loss.
     """
 
-    async def run(
+    async def run[Result](
         self, lead: Callable[[Self], Awaitable[Result]], value: str | bytes = b""
     ) -> Result:
         """Campaigns for leadership, and calls `lead(election)` whenever this program becomes the leader.

@@ -576,7 +576,7 @@ class Contender:
             if not await wait_until_confirmed(self.session):
                 self.session.declare_lost(CLOCK_JUMPED)
                 self.check_alive()
-        except (errors.SessionLost, errors.Unavailable):
+        except errors.SessionLost, errors.Unavailable:
             if self.session.inherited:
                 return False
             raise
@@ -667,7 +667,7 @@ class Contender:
                 if waited and await self._holds(timeout):
                     return None
                 return await self._read(timeout)
-            except (errors.Unavailable, errors.DeadlineExceeded, errors.Compacted):
+            except errors.Unavailable, errors.DeadlineExceeded, errors.Compacted:
                 # The contender keeps its place in the queue as long as its session lives, so try again.
                 await self._pause(pauses, timeout)
 

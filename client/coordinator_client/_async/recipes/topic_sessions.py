@@ -50,7 +50,7 @@ class TopicSessions:
                 request.session = current[0]
                 try:
                     reply = await self._writes.call(calls.PUT, request, left_s)
-                except (errors.SessionNotFound, errors.PermissionDenied):
+                except errors.SessionNotFound, errors.PermissionDenied:
                     # A denial may concern only the session, for example if its user was deleted and added again.
                     failed = current
             elif self._opening.begin():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 import coordinator_client.aio as api
 from coordinator_client import errors
@@ -21,7 +21,6 @@ else:
     live_view = lazy.Module("._async.views.live_view")
     reporting = lazy.Module("._async.settings.reporter")
 
-SettingsT = TypeVar("SettingsT")
 
 REPORT_TTL_S = 10.0
 """The TTL of a program's configuration reports: they disappear at most this long after the program has died."""
@@ -51,7 +50,7 @@ class Configuration(KeySpace):
     ) -> api.LiveConfig[dict[str, Any]]: ...
 
     @overload
-    def config(
+    def config[SettingsT](
         self,
         application: str,
         *,

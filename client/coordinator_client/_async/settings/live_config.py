@@ -12,7 +12,7 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Generic, Self
+from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.core import callbacks
@@ -33,7 +33,7 @@ from coordinator_common.configuration.merged import Merged
 from coordinator_common.configuration.reports import UNRESOLVED, report_of
 from coordinator_common.configuration.sources import Request, find_sources
 from coordinator_common.configuration.text import InvalidDocument
-from coordinator_common.configuration.typed import Binding, SettingsT, bind
+from coordinator_common.configuration.typed import Binding, bind
 from coordinator_common.configuration.values import Properties, budgeted
 from coordinator_common.logs import log as _log
 from coordinator_common.validation import shown
@@ -42,7 +42,7 @@ WORKER_NAME = "coordinator-config"
 
 
 @dataclass(frozen=True)
-class _Loaded(Generic[SettingsT]):
+class _Loaded[SettingsT]:
     """A configuration that was read successfully, and fits the program's type of settings."""
 
     properties: Properties
@@ -52,7 +52,7 @@ class _Loaded(Generic[SettingsT]):
     """The keys of the documents that apply to this program."""
 
 
-class LiveConfig(Opening, Generic[SettingsT]):
+class LiveConfig[SettingsT](Opening):
     """The configuration of a program, updated in the background; made by `Client.config`.
 
     Use it as a context manager: when the block is entered, `current` has the settings. Each change replaces the

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from coordinator_client._services.grpc_channels.subchannels import Pick
 
-ChannelT = TypeVar("ChannelT")
 
-
-class MethodCalls(Generic[ChannelT]):
+class MethodCalls[ChannelT]:
     """Makes the calls of one gRPC method. Takes the same arguments as `grpc.Channel.unary_unary` and its siblings."""
 
     KIND = ""

@@ -6,15 +6,13 @@ from __future__ import annotations
 import functools
 import math
 import weakref
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from coordinator_client import errors
 from coordinator_client._model.reminders import Reminder
 from coordinator_client._process import forks, signals
 from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
-
-Item = TypeVar("Item")
 
 REPORT_S = 0.1
 """How long `Loss.wait` delays its return when the clock shows that the session's TTL has passed.
@@ -74,7 +72,7 @@ class Opening(Closing):
         return self.open()
 
 
-class Iterating(Generic[Item]):
+class Iterating[Item]:
     """An iterator that calls `next` for each item, and ends when `next` raises Closed.
 
     This class need not inherit from `LoopBound`, which rejects calls from another event loop or process, because the

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TypeVar
 
 from coordinator_client import errors
 from coordinator_client._process import forks, signals
@@ -23,7 +22,6 @@ from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_common.logs import log as _log
 
-Result = TypeVar("Result")
 Step = Callable[[], object]
 
 AGAIN = object()
@@ -76,7 +74,7 @@ class Cleanup:
         A single worker retries all of them, so that an outage does not start a thread for each step.
         """
 
-    def run(self, work: Callable[[], Result], rest: Step | None = None) -> Result:
+    def run[Result](self, work: Callable[[], Result], rest: Step | None = None) -> Result:
         """Calls `work` and returns its result.
 
         If `work` is interrupted or fails with a temporary error, the exception is raised, and `rest` runs in the

@@ -186,7 +186,7 @@ class KeySpace(io.LoopBound):
             columns=True,
         )
 
-        def items() -> Generator[model.KeyValue, None]:
+        def items() -> Generator[model.KeyValue]:
             cluster_id = 0
             while True:
                 page = self._page(request, cluster_id=cluster_id)

@@ -15,10 +15,11 @@ import time
 from collections import deque
 
 import msgspec
+from google.protobuf.message import Message
 
 from coordinator_client import errors
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._process import clock, forks, signals
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client._sync.core.keepalive import COPIED
@@ -217,7 +218,7 @@ class NumberedWrites(Writes):
         self._waiting = deque()
         self._main_thread_writes = False
 
-    def call(
+    def call[Request: Message, Reply: Message](
         self, method: Method[Request, Reply], request: Request, timeout_s: float | None = None
     ) -> Reply:
         connection = self._connection
@@ -294,7 +295,7 @@ class NumberedWrites(Writes):
 
     # --- one write ------------------------------------------------------------------------------
 
-    def _send(
+    def _send[Request: Message, Reply: Message](
         self,
         method: Method[Request, Reply],
         request: Request,
@@ -424,7 +425,9 @@ class NumberedWrites(Writes):
         # contains none of its writes.
         return _Cluster.SAME if session.expired else _Cluster.SUCCESSOR
 
-    def _mark(self, request: Request, numbering: _Numbering, number: int, nonce: int) -> None:
+    def _mark[Request: Message](
+        self, request: Request, numbering: _Numbering, number: int, nonce: int
+    ) -> None:
         """Puts the write's number into the request, and tells the cluster which results it may forget."""
         mark: common_pb2.RequestId = request.request  # type: ignore[attr-defined]  # every write has the field
         mark.session = numbering.session_id

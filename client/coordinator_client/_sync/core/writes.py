@@ -14,7 +14,7 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from coordinator_client import errors
-from coordinator_client._model.calls import Method, Reply, Request
+from coordinator_client._model.calls import Method
 from coordinator_client._process import clock
 from coordinator_client._sync.core.connection import Connection
 from coordinator_client.pb import kv_pb2
@@ -44,7 +44,7 @@ class Writes:
         self._jumps = clock.jumps()
         """The count of clock jumps at the time when all sessions were last known to be confirmed."""
 
-    def call(
+    def call[Request: Message, Reply: Message](
         self, method: Method[Request, Reply], request: Request, timeout_s: float | None = None
     ) -> Reply:
         """Makes a write; raises Unavailable, OutcomeUnknown, and the error for a refusal by the cluster.

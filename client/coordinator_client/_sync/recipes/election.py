@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Self, TypeVar
+from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._model import values as model
@@ -21,8 +21,6 @@ from coordinator_client._sync.recipes.lock import BaseLock, put_guarded, still_h
 from coordinator_client._transport.failures import Backoff
 from coordinator_common import validation
 from coordinator_common.logs import log as _log
-
-Result = TypeVar("Result")
 
 OUTAGE = (
     errors.SessionLost,
@@ -76,7 +74,7 @@ class Election(BaseLock):
     is set and the next candidate leads. Most programs only need `run`, which campaigns again after such a loss.
     """
 
-    def run(self, lead: Callable[[Self], Result], value: str | bytes = b"") -> Result:
+    def run[Result](self, lead: Callable[[Self], Result], value: str | bytes = b"") -> Result:
         """Campaigns for leadership, and calls `lead(election)` whenever this program becomes the leader.
 
         If this program loses the leadership, it becomes a candidate again.

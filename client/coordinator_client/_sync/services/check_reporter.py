@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from google.protobuf.message import Message
+
 from coordinator_client import errors
 from coordinator_client._model import calls
-from coordinator_client._model.calls import Reply, Request
 from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Put
 from coordinator_client._process import forks, signals
@@ -189,7 +190,9 @@ class CheckReporter:
             return any(result.id == self._session and result.alive for result in reply.results)
 
 
-def _answer_of(stream: io.Stream[Request, Reply], timeout_s: float) -> Reply:
+def _answer_of[Request: Message, Reply: Message](
+    stream: io.Stream[Request, Reply], timeout_s: float
+) -> Reply:
     """Returns the stream's next reply. Time in which this process was paused does not count towards `timeout_s`."""
     timeout = PauseAwareTimeout(timeout_s, io.now_s())
     while wait_s := timeout.wait_s(io.now_s()):

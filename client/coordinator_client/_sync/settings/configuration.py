@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 import coordinator_client as api
 from coordinator_client import errors
@@ -22,7 +22,6 @@ else:
     live_view = lazy.Module("._sync.views.live_view")
     reporting = lazy.Module("._sync.settings.reporter")
 
-SettingsT = TypeVar("SettingsT")
 
 REPORT_TTL_S = 10.0
 """The TTL of a program's configuration reports: they disappear at most this long after the program has died."""
@@ -52,7 +51,7 @@ class Configuration(KeySpace):
     ) -> api.LiveConfig[dict[str, Any]]: ...
 
     @overload
-    def config(
+    def config[SettingsT](
         self,
         application: str,
         *,

@@ -6,7 +6,7 @@ from __future__ import annotations
 import copy
 import difflib
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 from uuid import UUID
 
 from coordinator_client import errors
@@ -48,7 +48,6 @@ MISSES_MAX = 100
 COMPARED_MAX = 1_000
 """With more flags than this, no similar name is suggested, because the search would delay the evaluation."""
 
-ValueT = TypeVar("ValueT")
 
 NO_ATTRIBUTES: Mapping[str, Any] = {}
 ID_TYPES = frozenset({str, int, UUID, type(None)})
@@ -122,7 +121,7 @@ class Flags(LiveView[str], hints.ForAttributes):
 
     # --- evaluation -----------------------------------------------------------------------------
 
-    def get(
+    def get[ValueT](
         self,
         key: str,
         default: ValueT,

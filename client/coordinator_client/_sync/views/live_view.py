@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import weakref
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 JOIN_TIMEOUT_S = 10.0
 
-Item = TypeVar("Item")
 OnError = Callable[[errors.CoordinatorError], object]
 
 
@@ -45,7 +44,7 @@ def saver_for(
     return ViewSaver(path_of(keep_in), title, prefixes)
 
 
-class Buffer(Protocol[Item]):
+class Buffer[Item](Protocol):
     """The changes that a reader has not taken yet. They are merged, so that a slow reader doesn't fill the memory."""
 
     def add(self, change: Item) -> None:
@@ -55,7 +54,7 @@ class Buffer(Protocol[Item]):
         """Removes and returns the oldest change; None if there is none."""
 
 
-class Source(Protocol[Item]):
+class Source[Item](Protocol):
     """The part of a `LiveView` that its readers use."""
 
     def check_open(self) -> None:
@@ -65,7 +64,7 @@ class Source(Protocol[Item]):
         """Sends no more changes to the reader."""
 
 
-class Reader(io.LoopBound, Iterating[Item]):
+class Reader[Item](io.LoopBound, Iterating[Item]):
     """An iterator over the changes of a view.
 
     Each reader gets all changes. A reader must not be shared between threads or tasks.
@@ -115,7 +114,7 @@ class Reader(io.LoopBound, Iterating[Item]):
         self._source.forget(self)
 
 
-class LiveView(Opening, Generic[Item]):
+class LiveView[Item](Opening):
     """A copy of some keys that a watch keeps up to date in the background. Subclasses hold the copy.
 
     Once the view is open, the updates only end when the view or its client is closed.

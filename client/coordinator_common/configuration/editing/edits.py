@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from coordinator_common.configuration.names import Kind, Step, Steps, steps_of
 
-Path: TypeAlias = tuple[str, ...]
+type Path = tuple[str, ...]
 """The levels of a name, in a form that is the same for all its spellings."""
 
 TWICE = "it is there more than once"

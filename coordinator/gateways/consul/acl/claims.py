@@ -94,7 +94,7 @@ def verified(token: str, trust: Trust, now_s: float) -> tuple[str, Claims]:
                 },
             )
             _check_times(found, now_s, trust.leeway_s)
-        except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError):
+        except jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError:
             # Try the next key. These errors also occur if this key's type doesn't fit the algorithm.
             continue
         except (jwt.PyJWTError, ValueError, OverflowError, RecursionError) as error:
@@ -107,7 +107,7 @@ def _check_times(found: dict[str, Any], now_s: float, leeway_s: float) -> None:
     """Raises ValueError or OverflowError unless the claims of a JWT make it valid now."""
     try:
         times = {name: int(found[name]) for name in ("exp", "nbf", "iat") if name in found}
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError("exp, nbf and iat must be numbers") from None
     if times.pop("exp") <= now_s - leeway_s:
         raise ValueError("it has expired")

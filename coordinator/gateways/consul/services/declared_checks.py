@@ -227,6 +227,6 @@ def _host(host: str, origin: Origin) -> str:
     try:
         # `inet_aton` also accepts the short forms of IPv4, such as 127.1.
         plain = socket.inet_ntoa(socket.inet_aton(host))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         plain = host
     return origin.address if not host or is_loopback(plain) else host

@@ -236,7 +236,7 @@ def compile_pattern(pattern: str, *, groups: bool = False) -> Any:
     options.never_capture = not groups
     try:
         return re2.compile(pattern, options)
-    except (re2.error, UnicodeError):
+    except re2.error, UnicodeError:
         raise _invalid(f"the regular expression {pattern!r} is invalid or too large") from None
 
 

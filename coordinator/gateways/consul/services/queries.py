@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import chain
-from typing import TypeVar
 
 import msgspec
 from aiohttp import hdrs, web
@@ -23,8 +22,6 @@ from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.plugins.interface import User
 from coordinator.state.view import with_prefix
-
-ItemT = TypeVar("ItemT")
 
 
 def named(call: Call, what: str) -> str:
@@ -47,7 +44,7 @@ def node_meta_of(call: Call) -> Callable[[Mapping[str, str]], bool]:
     return lambda meta: all(meta.get(name) == value for name, _, value in pairs)
 
 
-def array(items: Iterable[ItemT | None], matches: Callable[[ItemT], bool]) -> Pieces:
+def array[ItemT](items: Iterable[ItemT | None], matches: Callable[[ItemT], bool]) -> Pieces:
     """Returns a JSON array of the items that match. An item that is None only gives the encoder a chance to pause."""
     encoded = (msgspec.json.encode(i) if i is not None and matches(i) else b"" for i in items)
     return Pieces(encoded)

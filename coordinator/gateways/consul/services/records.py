@@ -90,7 +90,7 @@ def own_of(instance: Instance) -> Own | None:
         return None
     try:
         own = _decode(instance.own)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
     named = instance.service == NODES or (own.id and full_id(own.id, own.node) == instance.full_id)
     return own if named and own.node.lower() == instance.node else None

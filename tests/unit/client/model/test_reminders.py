@@ -95,7 +95,7 @@ async def test_each_use_warns_once(unconnected, warned, name):
         for expected in (1, 0):
             try:
                 await done(use(thing))
-            except (errors.DeadlineExceeded, errors.NoInstance):
+            except errors.DeadlineExceeded, errors.NoInstance:
                 assert name not in ("Registration", "Session")
             assert warned() == expected
 

@@ -62,7 +62,7 @@ async def test_no_state_remains_after_its_instance_is_removed(client: aio.Client
         for _ in range(20):
             try:
                 await client.set_instance_state("pay", "i-1", "draining")
-            except (NotFound, aio.Unavailable):
+            except NotFound, aio.Unavailable:
                 await asyncio.sleep(0)
 
     async def come_and_go() -> None:

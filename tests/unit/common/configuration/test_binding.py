@@ -209,7 +209,7 @@ def test_types_with_habits_of_their_own():
         hosts: list[str]
         ports: Annotated[list[int], pydantic.BeforeValidator(lambda text: text.split(";"))]
         token: pydantic.SecretStr = pydantic.Field(alias="api.token")
-        child: "Model | None" = None
+        child: Model | None = None
 
         @pydantic.field_validator("hosts", mode="before")
         @classmethod

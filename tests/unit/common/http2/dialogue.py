@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import h2.config
 import h2.connection
@@ -23,7 +23,6 @@ from coordinator_common.http2.frames import PREFACE
 from coordinator_common.http2.server import ServerConnection
 
 Fields = list[tuple[bytes, bytes]]
-T = TypeVar("T")
 
 REQUEST: Fields = [
     (b":method", b"POST"),
@@ -93,7 +92,7 @@ class Dialogue:
         """The frames written since the last call."""
         return parse(b"".join(self.connection.output()))
 
-    def answer(self, kind: type[T]) -> T:
+    def answer[T](self, kind: type[T]) -> T:
         """The only frame written since the last call."""
         [frame] = self.answers()
         assert isinstance(frame, kind), frame

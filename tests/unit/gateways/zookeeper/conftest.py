@@ -58,7 +58,7 @@ class Talk:
             try:
                 size = int.from_bytes(await self.reader.readexactly(4))
                 return await self.reader.readexactly(size)
-            except (ConnectionError, asyncio.IncompleteReadError):
+            except ConnectionError, asyncio.IncompleteReadError:
                 return None
 
     def send(self, *bodies: messages.Body) -> None:

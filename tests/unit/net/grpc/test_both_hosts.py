@@ -78,7 +78,7 @@ class Both:
                 await call.done_writing()
                 while (reply := await call.read()) is not grpc.aio.EOF:
                     replies.append(reply)
-            except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            except grpc.aio.AioRpcError, asyncio.InvalidStateError:
                 pass
             found.append(await ending(call, replies))
         assert found[0] == found[1], found

@@ -83,7 +83,7 @@ async def fault_of(s, rest, blocked):
             return f"failed: {error!r}"
         try:
             await until(lambda: traces(s) == before, 10)
-        except (AssertionError, TimeoutError):
+        except AssertionError, TimeoutError:
             return "was refused, but had an effect"
         return None
     return "passed the limit" if blocked else None

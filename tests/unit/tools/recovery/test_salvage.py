@@ -192,7 +192,7 @@ def test_any_damage_gives_a_backup_that_loads_or_a_clear_error(tmp_path: Path, s
             (folder / name).write_bytes(changed)
         try:
             salvage([folder], tmp_path / str(attempt))
-        except (DamageError, ConfigError):
+        except DamageError, ConfigError:
             assert not (tmp_path / str(attempt)).exists()
         else:
             open_snapshot(tmp_path / str(attempt)).load()

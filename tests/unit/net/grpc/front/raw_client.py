@@ -156,7 +156,7 @@ class RawClient:
                 for event in self.h2.receive_data(data):
                     self._take(event)
                 self.flush()
-        except (OSError, ssl.SSLError):
+        except OSError, ssl.SSLError:
             pass
         finally:
             self.closed.set()
