@@ -62,7 +62,8 @@ def start(name: str, folder: Path, own_sessions: bool) -> System:
     popen = subprocess.Popen
 
     def spawn(*arguments: Any, **options: Any) -> Any:
-        return popen(*arguments, **options | {"start_new_session": own_sessions})
+        options["start_new_session"] = own_sessions
+        return popen(*arguments, **options)
 
     with patch.object(subprocess, "Popen", spawn):
         return SYSTEMS[name](folder)

@@ -252,9 +252,9 @@ def given_options() -> dict[str, Any]:
 
 def connection_words() -> list[str]:
     """Returns the connection options of this command line, without secrets, for use in a suggested command."""
-    given = given_options() | (
-        {"user": options().credentials[0]} if "user" in given_options() else {}
-    )
+    given = dict(given_options())
+    if "user" in given:
+        given["user"] = options().credentials[0]
     flags = {name: f"--{name}" for name in ("context", "endpoints", "user")}
     flags["token_file"] = "--token-file"
     flags |= {name: option for name, (option, _) in TLS_OPTIONS.items()}

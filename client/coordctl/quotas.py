@@ -213,7 +213,8 @@ def top(sort: str, limit: int) -> None:
     shown = [(user, {name: totals[user][name] for name in COLUMNS.values()}) for user in ranked]
     items = ({"user": user, **figures} for user, figures in shown)
     rows = (
-        (user or "(no login)", *map(cell, figures, figures.values())) for user, figures in shown
+        (user or "(no login)", *map(cell, figures, figures.values(), strict=True))
+        for user, figures in shown
     )
     options().printer.listing("users", items, ("user", *list(COLUMNS)[:-1], "writes/s"), rows)
 

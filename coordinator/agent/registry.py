@@ -156,7 +156,7 @@ class Registry(msgspec.Struct):
         check.definition.refuse_unsupported()
         check.plan()
         # Convert to `requests.Check`, so that a new check has the same class as a check read from the data folder.
-        plain = requests.Check(**structs.asdict(check.definition) | {"token": ""})
+        plain = structs.replace(requests.Check(**structs.asdict(check.definition)), token="")
         self.checks[check.id] = structs.replace(check, definition=plain)
         if len(self.checks_of(check.service_id)) >= CHECKS_MAX:
             raise requests.too_many_checks()

@@ -240,8 +240,8 @@ class SessionService:
         ids_max = node.limits.keep_alive_ids_max
         if len(attachments) + len(ids) > ids_max:
             # Forget all ended sessions now, so that they don't count towards the limit.
-            for session_id in [i for i in attachments if node.state.session(i) is None]:
-                renewed.forget(session_id)
+            for ended in [i for i in attachments if node.state.session(i) is None]:
+                renewed.forget(ended)
         known = len(attachments.keys() | set(ids))
         if max(len(ids), known) > ids_max:
             raise too_large("ids", max(len(ids), known), ids_max)

@@ -336,8 +336,8 @@ class SetBackHead(Head, frozen=True, gc=False, array_like=True):
 
 def with_set_back(head: Head, set_back: SetBack | None) -> Head:
     """Returns a copy of a head in which `set_back` is replaced."""
-    fields = msgspec.structs.astuple(head)[: len(Head.__struct_fields__)]
-    return Head(*fields) if set_back is None else SetBackHead(*(*fields, set_back))
+    fields = {name: getattr(head, name) for name in Head.__struct_fields__}
+    return Head(**fields) if set_back is None else SetBackHead(**fields, set_back=set_back)
 
 
 def session_id(signed: int) -> int:

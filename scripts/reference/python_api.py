@@ -245,6 +245,6 @@ def _parameters(arguments: ast.arguments) -> Iterator[str]:
             yield one(argument, default)
     if arguments.vararg or arguments.kwonlyargs:
         yield "*" + (one(arguments.vararg) if arguments.vararg else "")
-    yield from map(one, arguments.kwonlyargs, arguments.kw_defaults)
+    yield from map(one, arguments.kwonlyargs, arguments.kw_defaults, strict=True)
     if arguments.kwarg:
         yield "**" + one(arguments.kwarg)

@@ -26,7 +26,7 @@ class PipelineBurstWorker(Worker):
         self._number += 1
         if self._rng.random() < 0.3:
             puts = [Put(f"{self.name}.{self._number}.{place}") for place in range(KEYS)]
-            await asyncio.gather(*map(self._write, [writer] * KEYS, keys, puts))
+            await asyncio.gather(*map(self._write, [writer] * KEYS, keys, puts, strict=True))
         else:
             await asyncio.gather(*(self._get(reader, key) for key in keys))
         await asyncio.sleep(PAUSE_S)

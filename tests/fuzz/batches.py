@@ -174,7 +174,9 @@ def calls(method: str, keys: bytes, first_id: int = 1, order=interleaved, timeou
     block = encode_block(replaced((b":path", b"/test.Keys/" + method.encode()), more=more))
     messages = [framed(PutRequest(key=key).SerializeToString()) for key in keys.split()]
     ids = range(first_id, first_id + 2 * len(messages), 2)
-    return b"".join(order([head(n, block) for n in ids], list(map(body, ids, messages))))
+    return b"".join(
+        order([head(n, block) for n in ids], list(map(body, ids, messages, strict=True)))
+    )
 
 
 def seeds() -> list[bytes]:

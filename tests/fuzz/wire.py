@@ -95,7 +95,7 @@ def batches() -> list[bytes]:
         encoder, stream = hpack.Encoder(), b""
         for ids in (1, 3, 5), (7, 9, 11, 13):
             fields = [[*REQUEST, (b"content-length", b"6")][: 6 + (n > 3)] for n in ids]
-            heads = list(map(head, ids, map(encoder.encode, fields)))
+            heads = list(map(head, ids, map(encoder.encode, fields), strict=True))
             stream += b"".join(order(heads, [body(n, b"\0\0\0\0\1x") for n in ids]))
         first_count = len(order([head(1)] * 3, [body(1)] * 3))
         streams += b"\xff" * 4 + stream, bytes((first_count - 1, 255, 0, 0)) + stream

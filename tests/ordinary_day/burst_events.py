@@ -41,7 +41,7 @@ async def bursts_of_gets_and_puts(day: Day, random: Random) -> None:
             for put, get in (client.put, get_with_etcd), (put_with_etcd, client.get):
                 values = [random.randbytes(50) for _ in keys]
                 with day.judge.call("a burst of puts and gets"):
-                    await asyncio.gather(*map(put, keys, values))
+                    await asyncio.gather(*map(put, keys, values, strict=True))
                     found = [each.value for each in await asyncio.gather(*map(get, keys))]
                     assert found == values, "the gets don't return what the puts wrote"
             await asyncio.sleep(random.uniform(0, 0.3))

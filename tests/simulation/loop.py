@@ -13,7 +13,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Executor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Unpack
 
 STEP_S = 1e-6
@@ -336,10 +336,9 @@ class SimLoop(asyncio.BaseEventLoop):
             for task in self._tasks:
                 coroutine = task.get_coro()
                 if not task.done() and isinstance(coroutine, Coroutine):
-                    try:
+                    # A TaskGroup wraps GeneratorExit in a group, which `suppress` looks into.
+                    with suppress(RuntimeError, GeneratorExit):
                         coroutine.close()
-                    except* RuntimeError, GeneratorExit:  # A TaskGroup wraps GeneratorExit.
-                        pass
         finally:
             asyncio._set_running_loop(previous)
         self._tasks.clear()

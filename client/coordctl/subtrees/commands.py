@@ -110,8 +110,9 @@ class _Places(ExitStack):
             given = {
                 name: given[name] for name in ("timeout_s",) if name in given
             } | chosen_context(context)
-        chosen = Options(**given | ({"endpoints": endpoints} if endpoints else {}))
-        return Cluster(self.enter_context(chosen.connect()))
+        if endpoints:
+            given["endpoints"] = endpoints
+        return Cluster(self.enter_context(Options(**given).connect()))
 
     def source(
         self,

@@ -120,7 +120,7 @@ class Weighted:
         weights = [_weight(each) or 1 for each in among]
         known = self._left or {random.choices(among, weights)[0].id: 0.0}
         left = [known[each.id] if each.id in known else random.random() for each in among]
-        waits = list(map(operator.truediv, left, weights))
+        waits = list(map(operator.truediv, left, weights, strict=True))
         wait = min(waits)
         chosen = among[waits.index(wait)]
         self._left = {

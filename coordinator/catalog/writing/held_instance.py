@@ -325,7 +325,7 @@ class HeldInstance:
             previous = found
         results = Results(node, definition, previous)
         txn = Txn(
-            (*map(writes.as_found, self.keys, (found, state)), *results.compares),
+            (*map(writes.as_found, self.keys, (found, state), strict=True), *results.compares),
             (definition, Put(self.keys[1], value, session), *results.operations),
         )
         try:

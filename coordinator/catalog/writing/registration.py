@@ -213,7 +213,9 @@ async def _write(
             previous = old if old is not None and old.session == session else None
         results = Results(node, definition, previous)
         return Txn(
-            (*map(writes.as_found, keys, found), *results.compares) if keep_state else (),
+            (*map(writes.as_found, keys, found, strict=True), *results.compares)
+            if keep_state
+            else (),
             (definition, Put(state.key, value, session), *results.operations),
             tuple(Range(Selector(key)) for key in keys) if keep_state else (),
         )

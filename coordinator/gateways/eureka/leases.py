@@ -120,7 +120,7 @@ class _Stored:
             )
             results = Results(node, defined[0], previous).operations if defined else ()
             return Txn(
-                tuple(map(writes.as_found, self.keys, found)),
+                tuple(map(writes.as_found, self.keys, found, strict=True)),
                 (*puts, *results),
                 tuple(Range(Selector(key)) for key in self.keys),
             )

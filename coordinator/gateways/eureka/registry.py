@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from itertools import chain
 from typing import Literal, NamedTuple
 from weakref import WeakValueDictionary
@@ -100,7 +100,7 @@ class Registry:
         """The catalog revision that `_services` reflects, or -1 until an update is complete."""
         self._accounts_revision = 0
         """The revision of the users and roles that `_update` uses to check permissions for virtual addresses."""
-        self._replies: dict[Hashable, Body] = {}
+        self._replies: dict[tuple[object, ...], Body] = {}
         self._size_bytes = 0
         self._lock = TurnLock()
         """Held during updates and encoding, so that the data can't change meanwhile and no reply is encoded twice."""
@@ -149,7 +149,7 @@ class Registry:
             return found.listed
         return self._services[name]
 
-    def _keep(self, key: Hashable, question: Question, body: Body) -> None:
+    def _keep(self, key: tuple[object, ...], question: Question, body: Body) -> None:
         size_bytes = body.size_bytes + len(question.name) + len(question.id) + REPLY_OVERHEAD_BYTES
         if self._size_bytes + size_bytes > CACHE_SIZE_BYTES_MAX:
             self._drop_replies()

@@ -46,8 +46,8 @@ class Members:
 
     def status(self, address: str = "") -> cluster_pb2.StatusResponse | None:
         """Returns the status of the node at `address` (by default the local node), or None if it does not answer."""
-        status: cluster_pb2.StatusResponse | None
-        status = self._ask(address, "Status", cluster_pb2.StatusRequest())
+        request = cluster_pb2.StatusRequest()
+        status: cluster_pb2.StatusResponse | None = self._ask(address, "Status", request)
         return status
 
     def _list(self, address: str = "") -> list[cluster_pb2.Member]:

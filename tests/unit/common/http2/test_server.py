@@ -57,7 +57,9 @@ def announcing(size: int) -> bytes:
 
 def requests(*blocks: bytes, first_id: int = 1, order=interleaved, content=b"body") -> bytes:
     ids = range(first_id, first_id + 2 * len(blocks), 2)
-    return b"".join(order(list(map(head, ids, blocks)), [body(n, content) for n in ids]))
+    return b"".join(
+        order(list(map(head, ids, blocks, strict=True)), [body(n, content) for n in ids])
+    )
 
 
 THREE = requests(BLOCK, BLOCK, BLOCK)

@@ -46,7 +46,9 @@ OBSTACLES = {
 def test_the_orders_of_known_clients_are_found(order) -> None:
     blocks, bodies = [b"a", b"b", b"c"], [b"1", b"", bytes(FRAME_SIZE_BYTES_MAX)]
     ids = (5, 7, 9)
-    data = b"".join(order(list(map(head, ids, blocks)), list(map(body, ids, bodies))))
+    data = b"".join(
+        order(list(map(head, ids, blocks, strict=True)), list(map(body, ids, bodies, strict=True)))
+    )
     controls = b"".join(raw for kind, _, raw in frames_of(data) if kind in (PING, WINDOW_UPDATE))
     assert may_hold(data, 3)
     assert find(data + b"rest", 5, 100) == (blocks, bodies, controls + b"rest")

@@ -184,7 +184,7 @@ async def test_bad_entries_are_named_and_disturb_no_other(place) -> None:
     for number, value in enumerate(bad):
         await place.put(b"/system/registries/%d" % number, value)
     await until(lambda: len(place.skipped()) == len(bad))
-    assert all(map(str.__contains__, place.skipped().values(), bad.values()))
+    assert all(map(str.__contains__, place.skipped().values(), bad.values(), strict=True))
     await place.followed()
 
 
